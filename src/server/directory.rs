@@ -34,7 +34,7 @@ impl NodeDirectory {
 }
 
 /// The epoch that a node of cluster.toml has saved in its directory, if the cluster has ever changed.
-pub(super) fn saved_topology(
+fn saved_topology(
     directory: &dyn SmallFiles,
     cluster: &ClusterConfig,
     node: NodeNumber,

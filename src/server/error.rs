@@ -6,7 +6,6 @@ use ringkv_base::tls::TlsError;
 use ringkv_cluster::disk::OpenError;
 use ringkv_cluster::node::SecretFileError;
 use ringkv_command::{SettingsFileError, TableFileError, UsersError};
-use ringkv_peer::HandshakeError;
 
 /// Why the node could not start or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -21,9 +20,6 @@ pub enum ServeError {
         /// What to do about it.
         advice: &'static str,
     },
-    /// A member runs a release that this one does not talk to.
-    #[error("not started, and the directory is unchanged: {0}")]
-    Member(#[from] HandshakeError),
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),

@@ -32,7 +32,7 @@ use ringkv_cluster::node::addresses::announce::Announcer;
 use ringkv_cluster::node::{DiskThread, Node};
 use ringkv_cluster::replica::FastPaths;
 use ringkv_command::{KillToken, Server, ServerOptions};
-use ringkv_peer::{LinkOptions, LocalNode, Release, RespCommunicator, check_members};
+use ringkv_peer::{LinkOptions, LocalNode, Release, RespCommunicator};
 use tokio::net::TcpListener;
 
 use crate::http;
@@ -40,7 +40,6 @@ use crate::sentinel::Monitor;
 
 use accept::{Listeners, SentinelPort};
 pub use directory::NodeDirectory;
-use directory::saved_topology;
 pub use error::ServeError;
 pub use instance::{Instance, InstanceOptions};
 use signals::{IgnoredSignals, StopSignals};
@@ -105,11 +104,6 @@ impl RunningNode {
             None => (cluster.nodes[index.as_usize()].clone(), None),
         };
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
-        if let Some(dir) = &settings.dir {
-            let saved = if joined.is_some() { joined.clone() } else { saved_topology(dir, &cluster, index)? };
-            let tls = if settings.tls_replication { tls.clone() } else { None };
-            check_members(dir, &cluster, saved.as_ref(), index, tls).await?;
-        }
         let mut listeners = Listeners::of_node(&node_config, &settings).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;

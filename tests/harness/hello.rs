@@ -6,7 +6,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::WallClock;
 use ringkv_base::topology::Topology;
 use ringkv_base::version::Incarnation;
-use ringkv_peer::{BASE_PROTOCOL, Capabilities, Hello, History, Horizons, Release, SyncState};
+use ringkv_peer::{Hello, History, Horizons, Release, SyncState};
 
 /// The `Hello` of a node of `config` that has just started without data.
 pub(crate) fn hello_of(config: &ClusterConfig, node: NodeNumber) -> Hello {
@@ -14,11 +14,10 @@ pub(crate) fn hello_of(config: &ClusterConfig, node: NodeNumber) -> Hello {
     Hello {
         cluster: config.name.clone(),
         cluster_id: None,
-        history: Some(History { began: now, ..History::default() }),
+        history: History { began: now, ..History::default() },
         horizons: Horizons::default(),
         node: config.nodes[usize::from(node.0)].id.clone(),
-        protocol_version: BASE_PROTOCOL,
-        capabilities: Capabilities::of(Release::CURRENT),
+        release: Release::CURRENT,
         fingerprint: Topology::from_config(config).ring.fingerprint().0,
         topology: None,
         settings: config.peer_settings().into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),

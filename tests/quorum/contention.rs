@@ -114,16 +114,15 @@ async fn a_node_that_lacks_an_update_of_its_client_does_not_read_its_own_copy() 
 async fn a_script_runs_once_whatever_its_own_error_says() {
     let own_errors =
         ["NOQUORUM too few votes", "NOQUORUM 0 of 2 acks; reverted (its keys were in use by the node with number 1)"];
-    for setup in [three(), three().old_release(&[0, 1, 2])] {
-        let (cluster, mut runs) = (setup.start().await, 0);
-        for (node, error) in cluster.indices().flat_map(|node| own_errors.iter().map(move |error| (node, error))) {
-            let source =
-                format!("redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) return redis.error_reply('{error}')");
-            let words = ["REVAL", "RW", "0", &source, "2 0", "{t}a", "{t}b"].map(|word| Bytes::from(word.to_owned()));
-            let script = parse_update(words.into(), Protocol::Resp2).unwrap();
-            assert_eq!(cluster.node(node).update(vec![script]).await, [format!("-{error}\r\n")]);
-            runs += 1;
-            assert_eq!(cluster.call(0, "INCRBY {t}a 0").await, ClientReply::value(&format!(":{runs}")));
-        }
+    let cluster = three().start().await;
+    let mut runs = 0;
+    for (node, error) in cluster.indices().flat_map(|node| own_errors.iter().map(move |error| (node, error))) {
+        let source =
+            format!("redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) return redis.error_reply('{error}')");
+        let words = ["REVAL", "RW", "0", &source, "2 0", "{t}a", "{t}b"].map(|word| Bytes::from(word.to_owned()));
+        let script = parse_update(words.into(), Protocol::Resp2).unwrap();
+        assert_eq!(cluster.node(node).update(vec![script]).await, [format!("-{error}\r\n")]);
+        runs += 1;
+        assert_eq!(cluster.call(0, "INCRBY {t}a 0").await, ClientReply::value(&format!(":{runs}")));
     }
 }

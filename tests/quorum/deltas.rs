@@ -89,29 +89,27 @@ async fn a_replica_that_misses_every_third_change_has_all_after_the_next() {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_agree_on_a_string_in_pages_also_after_one_has_missed_a_change() {
-    for setup in [three(), three().old_release(&[2])] {
-        let cluster = setup.start().await;
-        let key = cluster.key_on(&[0, 1, 2]);
-        cluster.call(0, &format!("SETRANGE {key} 100000 end")).await;
-        for change in 1..7 {
-            if change == 3 {
-                cluster.isolate(1);
-                cluster.until_unlinked(1).await;
-            }
-            let reply =
-                cluster.call(0, &format!("BITFIELD {key} SET u8 #{change} 65 SET u8 #{} 66", 90_000 + change)).await;
-            assert!(matches!(reply, ClientReply::Value(_)), "{reply:?}");
-            cluster.network.heal_all();
-            cluster.until_in_sync().await;
+    let cluster = three().start().await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    cluster.call(0, &format!("SETRANGE {key} 100000 end")).await;
+    for change in 1..7 {
+        if change == 3 {
+            cluster.isolate(1);
+            cluster.until_unlinked(1).await;
         }
-        cluster.sleep_ms(3000).await;
-        assert_eq!(difference(&cluster, std::slice::from_ref(&key)), None);
-        for node in cluster.indices() {
-            let ClientReply::Value(Some(string)) = cluster.get(node, &key).await else {
-                panic!("node {node} has no string")
-            };
-            assert_eq!(string.replace('\0', ""), "AAAAAABBBBBBend");
-        }
+        let reply =
+            cluster.call(0, &format!("BITFIELD {key} SET u8 #{change} 65 SET u8 #{} 66", 90_000 + change)).await;
+        assert!(matches!(reply, ClientReply::Value(_)), "{reply:?}");
+        cluster.network.heal_all();
+        cluster.until_in_sync().await;
+    }
+    cluster.sleep_ms(3000).await;
+    assert_eq!(difference(&cluster, std::slice::from_ref(&key)), None);
+    for node in cluster.indices() {
+        let ClientReply::Value(Some(string)) = cluster.get(node, &key).await else {
+            panic!("node {node} has no string")
+        };
+        assert_eq!(string.replace('\0', ""), "AAAAAABBBBBBend");
     }
 }
 

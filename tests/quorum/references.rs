@@ -111,18 +111,6 @@ async fn a_replica_that_has_missed_a_rename_catches_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_of_the_previous_release_is_sent_the_value() {
-    let cluster = three().old_release(&[2]).without_anti_entropy().start().await;
-    cluster.call(0, &fillings()[2]).await;
-    cluster.sleep_ms(200).await;
-    let sent = count_traffic(&cluster);
-    assert!(cluster.call(0, "RENAME {k}old {k}new").await == ClientReply::value("+OK"));
-    cluster.sleep_ms(200).await;
-    assert!(sent.load(Ordering::Relaxed) > VALUE_BYTES, "{sent:?}");
-    assert_eq!(difference(&cluster, &keys()), None);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_rename_whose_messages_are_cut_off_at_any_time_keeps_the_value_under_one_name() {
     for delay_ms in (0..70).step_by(5) {
         let cluster = Setup::new(3, (3, 2, 2)).start().await;

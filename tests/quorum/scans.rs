@@ -374,7 +374,7 @@ async fn the_calls_of_a_scan_follow_the_size_of_its_database() {
         (Setup::new(1, (1, 1, 1)), "", 0, 1),
         (Setup::new(1, (1, 1, 1)), "{tag}", 1, 0),
         (Setup::new(5, (3, 2, 1)), "", 1, 0),
-        (three().old_release(&[2]), "", 1, 0),
+        (three(), "", 1, 0),
     ] {
         let cluster = setup.start().await;
         let keys = names(&format!("{tag}few"), 20);

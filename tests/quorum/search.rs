@@ -276,17 +276,14 @@ async fn open_cursor(cluster: &TestCluster, node: usize) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_id_of_a_cursor_fits_into_31_bits_unless_an_earlier_release_has_to_find_its_node() {
-    for old_nodes in [&[][..], &[0], &[3]] {
-        let cluster = with_items(five().old_release(old_nodes), 10).await;
-        for owner in cluster.indices() {
-            let id = open_cursor(&cluster, owner).await;
-            assert_eq!(i32::try_from(id).is_ok(), old_nodes.is_empty(), "{id}");
-            assert!(old_nodes.is_empty() || id >> 37 == owner as u64, "{id}");
-            for reader in cluster.indices() {
-                let page = ask(&cluster, reader, &format!("FT.CURSOR READ items {id}")).await;
-                assert!(page.contains("item:") && page.ends_with(&format!(":{id}")), "{page}");
-            }
+async fn the_id_of_a_cursor_fits_into_31_bits_and_leads_every_node_to_it() {
+    let cluster = with_items(five(), 10).await;
+    for owner in cluster.indices() {
+        let id = open_cursor(&cluster, owner).await;
+        assert!(i32::try_from(id).is_ok(), "{id}");
+        for reader in cluster.indices() {
+            let page = ask(&cluster, reader, &format!("FT.CURSOR READ items {id}")).await;
+            assert!(page.contains("item:") && page.ends_with(&format!(":{id}")), "{page}");
         }
     }
 }
@@ -368,11 +365,8 @@ async fn an_idle_index_follows_writes_and_expiries_without_a_search() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_index_with_a_filter_has_only_its_documents_and_needs_this_release() {
+async fn an_index_with_a_filter_has_only_its_documents() {
     let create = "FT.CREATE adults FILTER @age>17 SCHEMA age NUMERIC";
-    let mixed = three().old_release(&[2]).start().await;
-    assert!(ask(&mixed, 0, create).await.contains("once all nodes run ringkv 0.6.0"));
-
     let cluster = Setup::new(5, (3, 2, 1)).start().await;
     for command in ["HSET a age 30", "HSET b age 9", create, "HSET c age 40", "HSET a age 3"] {
         ask(&cluster, 0, command).await;

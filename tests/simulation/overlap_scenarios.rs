@@ -131,13 +131,11 @@ const INCREMENT: &[&str] = &["INCR k"];
 const TRANSACTION: &[&str] = &["MULTI", "INCR k", "LPUSH queue job", "EXEC"];
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_key_waits_for_about_one_round_trip_unless_a_node_has_the_last_release() {
+async fn a_busy_key_waits_for_about_one_round_trip() {
     for commands in [INCREMENT, TRANSACTION] {
-        for (setup, expected) in [(majorities(3, 3), 1.0..1.25), (majorities(3, 3).old_release(&[2]), 1.4..1.8)] {
-            let waits = mean_waits(&setup.start().await, &[(0, commands); 12]).await;
-            let mean = waits.iter().sum::<f64>() / 12.0;
-            assert!(expected.contains(&mean), "{commands:?}: {mean}");
-        }
+        let waits = mean_waits(&majorities(3, 3).start().await, &[(0, commands); 12]).await;
+        let mean = waits.iter().sum::<f64>() / 12.0;
+        assert!((1.0..1.25).contains(&mean), "{commands:?}: {mean}");
     }
 }
 

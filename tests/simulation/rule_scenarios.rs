@@ -259,7 +259,6 @@ async fn a_change_that_cannot_work_is_refused() {
         let reply = ask(&mut cluster.connect(0), "CLUSTER TAGS ADD x=a:").await;
         assert!(reply.starts_with('-') && reply.contains(expected) && cluster.state().epoch == 0, "{reply}");
     };
-    refusal(&*filled(Setup::new(3, (3, 2, 1)).old_release(&[2])).await, "upgrade all nodes").await;
     refusal(&*filled(Setup::new(3, (3, 1, 1))).await, "more than half").await;
     let cluster = filled(Setup::new(5, (3, 2, 1))).await;
     cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(1000));

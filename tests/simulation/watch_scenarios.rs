@@ -154,11 +154,3 @@ async fn a_tombstone_that_goes_without_a_question_to_the_watcher_hides_no_write(
         assert!(!is_carried_out(&mut client, "INCR n").await);
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_key_that_has_come_and_gone_is_noticed_beside_the_previous_release() {
-    let cluster = Setup::new(3, (3, 2, 2)).old_release(&[1]).start().await;
-    let watchers = watch_everywhere(&cluster, "k").await;
-    cluster.call_all(0, &["SET k 1", "DEL k"]).await;
-    assert_all(watchers, false, "during an upgrade").await;
-}

@@ -8,7 +8,7 @@ use ringkv_base::ring::{NodeId, NodeNumber};
 use ringkv_base::version::{Hlc, Incarnation, Version};
 use tokio_util::codec::Decoder;
 
-use super::{BASE_PROTOCOL, Capabilities, Hello, Release, SyncState};
+use super::{Hello, Release, SyncState};
 
 /// Any version, with many small clock readings and incarnations.
 pub(super) fn versions() -> impl Strategy<Value = Version> {
@@ -39,12 +39,11 @@ pub(super) fn hello(node: &str) -> Hello {
     Hello {
         cluster_id: None,
         horizons: super::Horizons::default(),
-        history: None,
+        history: super::History::default(),
         topology: None,
         cluster: "test".into(),
         node: NodeId::from(node),
-        protocol_version: BASE_PROTOCOL,
-        capabilities: Capabilities::of(Release::CURRENT),
+        release: Release::CURRENT,
         fingerprint: 0xf1,
         settings: vec![("replicas".into(), "3".into()), ("virtual_nodes".into(), "256".into())],
         incarnation: Incarnation::new(1),

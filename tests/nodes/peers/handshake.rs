@@ -92,7 +92,7 @@ fn the_refusal_of_a_hello_names_the_difference() {
     };
     let mut wrong = vec![
         (Hello { cluster: "another".to_owned(), ..right.clone() }, "cluster"),
-        (Hello { protocol_version: 99, ..right.clone() }, "protocol version"),
+        (Hello { release: Release::Unsupported, ..right.clone() }, "runs a release before 0.6.0"),
         (Hello { secret: Some(b"wrong".to_vec()), ..right.clone() }, "secret"),
         (Hello { secret: None, ..right.clone() }, "secret"),
         (Hello { node: NodeId::from("node-9"), ..right.clone() }, "node-9"),
@@ -138,7 +138,7 @@ fn without_the_secret_a_refusal_reveals_nothing_else() {
     for secret in [None, Some(b"guessed".to_vec())] {
         for hello in [
             Hello { secret: secret.clone(), ..right.clone() },
-            Hello { secret: secret.clone(), protocol_version: 99, ..right.clone() },
+            Hello { secret: secret.clone(), release: Release::Unsupported, ..right.clone() },
             Hello { secret: secret.clone(), cluster: other.clone(), node: node.clone(), ..right.clone() },
         ] {
             let reply = handshake(&mut cluster.node(0).client(), &hello);

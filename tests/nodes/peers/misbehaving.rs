@@ -6,13 +6,13 @@ use std::thread;
 
 use ringkv_base::flush::FlushMarkers;
 use ringkv_base::time::WallClock;
-use ringkv_peer::{HelloReply, SyncState};
+use ringkv_peer::SyncState;
 
 use super::*;
 use crate::harness::members::run;
 
 /// The reply of a node called `name` to the `Hello` of `caller`, if both had the same clock.
-fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
+pub(super) fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
     HelloReply {
         cluster_id: None,
         horizons: ringkv_peer::Horizons::default(),
@@ -24,12 +24,12 @@ fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
         wall_clock: UnixMs(caller.incarnation.get()),
         sync_state: SyncState::InSync,
         flush_markers: FlushMarkers::default(),
-        capabilities: caller.capabilities,
+        release: caller.release,
     }
 }
 
 /// Accepts a node that connects: reads its `Hello` and sends the reply that the function makes from it.
-fn accept_with(stream: TcpStream, make_reply: impl FnOnce(&Hello) -> HelloReply) -> Option<RawClient> {
+pub(super) fn accept_with(stream: TcpStream, make_reply: impl FnOnce(&Hello) -> HelloReply) -> Option<RawClient> {
     let mut connection = RawClient::from_stream(stream).ok()?;
     let caller = read_hello(&mut connection)?;
     send_hello_reply(connection, &make_reply(&caller))

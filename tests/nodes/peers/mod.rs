@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringkv_base::ring::{NodeId, NodeNumber};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Hlc, Incarnation, Version};
-use ringkv_peer::Hello;
+use ringkv_peer::{Hello, HelloReply, Release};
 
 use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, command, poll, wait_until};
 

@@ -76,5 +76,5 @@ fn an_earlier_release_is_named_and_never_gets_the_secret() {
     cluster.spawn(0);
     listener.assert_learns_nothing();
 
-    assert!(cluster.node(0).client().ask(&["READY"]).is_error("ERR node-2 runs a release before 0.5.0"));
+    assert!(cluster.node(0).client().ask(&["READY"]).is_error("ERR node-2 runs a release before 0.6.0"));
 }

@@ -22,7 +22,7 @@ pub const SEPARATE: &str = "has taken writes as a cluster of its own and is kept
 
 /// What is wrong with a node that is refused for its release, and what to do.
 pub const UNSUPPORTED_RELEASE: &str =
-    "runs a release before 0.5.0 (upgrade all nodes to 0.5.0 first, and then to this release)";
+    "runs a release before 0.6.0 (upgrade all nodes to 0.6.0 first, and then to this release)";
 
 /// The cluster at a glance.
 #[derive(Clone, PartialEq, Debug)]

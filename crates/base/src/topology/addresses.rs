@@ -5,7 +5,6 @@
 //! reach its peers in a way of its own, as through proxies.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -136,12 +135,6 @@ impl AddressFile {
             key: known.map(|known| known.key).unwrap_or_default(),
         };
         self.members.0.insert(member.number(), assumed);
-    }
-
-    /// Whether `directory` has such a file. Every member of a cluster writes one, since 0.2.0.
-    #[must_use]
-    pub fn is_in(directory: &Path) -> bool {
-        directory.join(FILE).exists()
     }
 
     /// Reads the file of `node` in `directory`, if there is one.

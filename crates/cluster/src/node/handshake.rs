@@ -8,8 +8,7 @@ use ringkv_base::ring::{NodeId, NodeNumber};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::ClusterState;
 use ringkv_peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Release, Watermark,
-    check_compatible,
+    HandshakeError, Hello, HelloReply, Horizons, LinkState, LocalNode, PeerResponse, Watermark, check_compatible,
 };
 use tokio::time::Instant;
 
@@ -25,11 +24,10 @@ impl LocalNode for Node {
         Hello {
             cluster: replica.config.name.clone(),
             cluster_id: self.history.cluster_id(),
-            history: Some(self.history.own()),
+            history: self.history.own(),
             horizons,
             node: replica.topology.name(replica.number).into(),
-            protocol_version: BASE_PROTOCOL,
-            capabilities: replica.capabilities(),
+            release: replica.release(),
             fingerprint: replica.topology.initial().ring.fingerprint().0,
             topology: self.membership.state_for_hello(),
             settings: settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -57,7 +55,7 @@ impl LocalNode for Node {
         let Self { replica, history, membership, .. } = self;
         history.check_cluster_id(theirs.cluster_id)?;
         let (peer, state) = membership.identify(theirs)?;
-        replica.check_release(peer, theirs.capabilities.release)?;
+        replica.check_release(peer, theirs.release)?;
         history.check_both(&membership.state(), peer, theirs, &state)?;
         let horizons = answer_horizons(self, peer, theirs, &state)?;
         membership.learn(peer, theirs.incarnation.get(), &state);
@@ -69,9 +67,7 @@ impl LocalNode for Node {
             replica.set_peer_sync_state(peer, theirs.sync_state);
         }
         self.password_change.note_handshake(peer, theirs.secret.as_deref());
-        let is_told = state.epoch < membership.state().epoch
-            && replica.capabilities().release.min(theirs.capabilities.release) >= Release::V0_6
-            && !is_on(Mutation::WelcomeOmitsEpoch);
+        let is_told = state.epoch < membership.state().epoch && !is_on(Mutation::WelcomeOmitsEpoch);
         let topology = is_told.then(|| membership.state_for_hello()).flatten();
         Ok((peer, replica.welcome(peer, remembered, history.cluster_id(), horizons, topology)))
     }
@@ -82,7 +78,7 @@ impl LocalNode for Node {
         if hello_reply.node.as_str() != expected {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
-        replica.check_release(peer, hello_reply.capabilities.release)?;
+        replica.check_release(peer, hello_reply.release)?;
         // This node may have taken writes since it sent its `Hello`.
         let state = membership.state();
         let later = hello_reply.topology.as_deref().map(parse_state).transpose()?;

@@ -25,7 +25,7 @@ use ringkv_base::timeouts::COMMIT_TIMEOUTS;
 use ringkv_base::topology::{CurrentTopology, Topology, Versioned};
 use ringkv_base::util::wakeups::SharedTimer;
 use ringkv_base::version::{Hlc, Incarnation, Version};
-use ringkv_peer::{Capabilities, Release, Watermark};
+use ringkv_peer::{Release, Watermark};
 use ringkv_store::{LocalKvStore, StoreOptions, ValueCache};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -142,7 +142,8 @@ pub struct Replica {
     /// The copies of keys that have moved to other hash tags, which this node may have missed.
     pub(crate) moved_keys: Gap,
     peers: NodeTable<PeerInfo>,
-    capabilities: Capabilities,
+    /// The release that this node acts as. Only tests choose another than the current one.
+    release: Release,
     /// Which optional optimizations are on. Tests switch them off to reach the general code.
     pub fast_paths: FastPaths,
     /// The slots shared with each peer.
@@ -206,7 +207,7 @@ impl Replica {
             incarnation: AtomicU64::new(incarnation.get()),
             lowest_uncommitted: AtomicU64::new(0),
             peers: NodeTable::new(numbers),
-            capabilities: Capabilities::of(Release::CURRENT),
+            release: Release::CURRENT,
             fast_paths: FastPaths::ALL,
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
             has_selected_database: AtomicBool::new(false),

@@ -426,10 +426,9 @@ impl<'a> Report<'a> {
                 .unwrap_or_default();
             let cause = coordinator.replica.slow_nodes.cause(*node);
             let slow = cause.map(|cause| format!(",slow={}", cause.word())).unwrap_or_default();
-            // The newest protocol version that the peer supports; 0 means that there was no handshake yet.
-            let speaks = coordinator.replica.peer_newest_protocol(*node).unwrap_or_default();
+            let release = coordinator.replica.peer_release(*node).map_or("unknown", Release::name);
             let line = format!(
-                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}{slow}",
+                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},release={release}{tls}{slow}",
                 topology.name(*node),
                 peer_state(status.state, is_syncing),
                 peer_health(status.health, is_syncing),

@@ -8,8 +8,6 @@ use ringkv_base::codec::reply;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::timeouts::RESTORE_LEASE;
-use ringkv_cluster::node::LogReports;
-use ringkv_peer::Release;
 use tokio::time::{Instant, sleep};
 
 use super::acl;
@@ -209,20 +207,7 @@ async fn end(server: &Server, state: &SessionState) -> Result<(), String> {
 /// Has the nodes put all their data on their disks. It is a step of its own, because a position or an end that one disk has
 /// reaches all nodes after a power cut.
 async fn make_durable(server: &Server, needed: Needed) -> Result<(), String> {
-    let Server { node, replica, coordinator, .. } = server;
-    store(server, vec![(SYNC, Some(replica.next_id().hlc().0.to_string()))], needed).await?;
-    if needed == Needed::Nobody || !node.persistence.disk().is_some_and(|disk| disk.config().appendonly) {
-        return Ok(());
-    }
-    // Nodes of 0.5.0 pass over that entry.
-    let mut earlier = coordinator.in_sync_nodes(&[]);
-    earlier.retain(|&peer| peer != replica.number && !replica.peer_has(peer, Release::V0_6));
-    let deadline = Instant::now() + RESTORE_LEASE / STEP_DIVISOR;
-    let synced = LogReports { node, peers: &*coordinator.peers }.sync(&earlier, deadline).await;
-    if are_quorums(server, |peer| !earlier.contains(&peer) || synced.iter().any(|&(done, _)| done == peer)) {
-        return Ok(());
-    }
-    Err("TRYAGAIN too few replicas have synchronised their logs".to_owned())
+    store(server, vec![(SYNC, Some(server.replica.next_id().hlc().0.to_string()))], needed).await
 }
 
 /// Changes the table, and offers it until the nodes have settled and saved it.

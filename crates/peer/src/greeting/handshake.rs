@@ -30,14 +30,6 @@ const ABSENT: &str = "(none)";
 /// Why two nodes refuse to communicate. The cause lies in their configuration; no data has passed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// The nodes speak different versions of the peers' protocol.
-    #[error("protocol version differs: {ours} here, {theirs} there")]
-    ProtocolVersion {
-        /// Ours.
-        ours: u32,
-        /// The other node's.
-        theirs: u32,
-    },
     /// The nodes belong to different clusters.
     #[error("cluster differs: '{ours}' here, '{theirs}' there")]
     Cluster {
@@ -141,15 +133,11 @@ pub(crate) fn refuse(error: &HandshakeError, out: &mut Vec<u8>) {
 ///
 /// # Errors
 ///
-/// The first difference, in this order: secret, protocol, cluster, name, settings one by one, fingerprint.
+/// The first difference, in this order: secret, cluster, name, settings one by one, fingerprint.
 pub fn check_compatible(ours: &Hello, theirs: &Hello) -> Result<(), HandshakeError> {
     // First, because a node without the secret must not learn from the refusal which cluster this is, nor what it runs.
     if !same_secret(ours.secret.as_deref(), theirs.secret.as_deref()) {
         return Err(HandshakeError::Secret);
-    }
-    if ours.protocol_version != theirs.protocol_version {
-        let (ours, theirs) = (ours.protocol_version, theirs.protocol_version);
-        return Err(HandshakeError::ProtocolVersion { ours, theirs });
     }
     if ours.cluster != theirs.cluster {
         // The other node's text is shortened and escaped, because it goes to the log.
@@ -213,7 +201,6 @@ mod tests {
 
     #[test]
     fn each_difference_is_named() {
-        assert_eq!(refusal(|their| their.protocol_version = 1), "protocol version differs: 5 here, 1 there");
         assert_eq!(refusal(|their| their.cluster = "live".into()), "cluster differs: 'test' here, 'live' there");
         assert_eq!(refusal(|their| their.secret = None), "the cluster secret differs");
         assert_eq!(refusal(|their| their.secret = Some(b"swordfisH".to_vec())), "the cluster secret differs");
@@ -247,7 +234,7 @@ mod tests {
     fn without_the_secret_a_refusal_reveals_nothing_of_this_cluster() {
         for secret in [None, Some(b"guessed".to_vec())] {
             let (cluster, settings) = ("another".to_owned(), Vec::new());
-            let theirs = Hello { secret, cluster, settings, protocol_version: 1, ..hello("a") };
+            let theirs = Hello { secret, cluster, settings, ..hello("a") };
             assert_eq!(check_compatible(&ours(), &theirs), Err(HandshakeError::Secret));
         }
     }

@@ -12,8 +12,9 @@ use ringkv_base::ring::NodeId;
 use ringkv_base::topology::ClusterId;
 use ringkv_base::version::Incarnation;
 
-use crate::messages::wire::{bulk_number, excerpt, parse_incarnation, parse_number};
-use crate::{Capabilities, HandshakeError, History, Horizons, Release, SyncState};
+use crate::messages::wire::{bulk_number, excerpt, parse_incarnation};
+use crate::release::{PROTOCOL, SPEAKS};
+use crate::{HandshakeError, History, Horizons, Release, SyncState};
 
 /// The command name of [`Hello`].
 pub const HELLO_COMMAND: &str = "RHELLO";
@@ -25,25 +26,23 @@ const SETTING_PREFIX: &str = "setting.";
 /// every setting is searched for among all fields.
 const FIELDS_MAX: usize = 256;
 
-/// The first message of a connecting node: `RHELLO protocol n cluster name node id start n fingerprint hex state
-/// blank|syncing|caught-up flushed version decided version speaks n features name,.. [secret s] [topology json] [cluster_id n]
-/// [history n,n,n] [horizons n:n,..] [setting.name value ..]`. Unknown fields are ignored.
+/// The first message of a connecting node: `RHELLO protocol 5 cluster name node id start n fingerprint hex state
+/// blank|syncing|caught-up flushed version decided version speaks 6 features name,.. [secret s] [topology json] [cluster_id n]
+/// history n,n,n [horizons n:n,..] [setting.name value ..]`. Unknown fields are ignored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The cluster's name.
     pub cluster: String,
     /// The cluster's id, if the sender knows it.
     pub cluster_id: Option<ClusterId>,
-    /// Where the sender's data come from, unless its release is not supported.
-    pub history: Option<History>,
+    /// Where the sender's data come from.
+    pub history: History,
     /// The horizons that the sender has acted on.
     pub horizons: Horizons,
     /// The sender.
     pub node: NodeId,
-    /// [`BASE_PROTOCOL`](crate::BASE_PROTOCOL) of the sender.
-    pub protocol_version: u32,
-    /// What the sender supports beyond that protocol.
-    pub capabilities: Capabilities,
+    /// The sender's release, as its `features` state it.
+    pub release: Release,
     /// A hash of everything that the ring depends on.
     pub fingerprint: u64,
     /// What the fingerprint covers, and every other setting that all nodes must share, as names and values.
@@ -69,18 +68,17 @@ impl Hello {
 
     /// As [`Self::encode`], with further fields that are about the connection.
     pub(crate) fn encode_with(&self, further: &[[&[u8]; 2]], out: &mut Vec<u8>) {
-        let fields = 10
+        let fields = 11
             + usize::from(self.secret.is_some())
             + usize::from(self.topology.is_some())
             + usize::from(self.cluster_id.is_some())
-            + usize::from(self.history.is_some())
             + usize::from(!self.horizons.is_empty())
             + self.settings.len()
             + further.len();
         reply::array(out, 1 + 2 * fields);
         reply::bulk(out, HELLO_COMMAND.as_bytes());
         reply::bulk(out, b"protocol");
-        bulk_number(u64::from(self.protocol_version), out);
+        reply::bulk(out, PROTOCOL);
         reply::bulk(out, b"cluster");
         reply::bulk(out, self.cluster.as_bytes());
         reply::bulk(out, b"node");
@@ -97,9 +95,9 @@ impl Hello {
         reply::bulk(out, &self.flush_markers.committed.to_text());
 
         reply::bulk(out, b"speaks");
-        bulk_number(u64::from(self.capabilities.newest_protocol), out);
+        reply::bulk(out, SPEAKS);
         reply::bulk(out, b"features");
-        reply::bulk(out, self.capabilities.release.features().as_bytes());
+        reply::bulk(out, self.release.features().as_bytes());
 
         if let Some(secret) = &self.secret {
             reply::bulk(out, b"secret");
@@ -113,10 +111,8 @@ impl Hello {
             reply::bulk(out, b"cluster_id");
             bulk_number(id.get(), out);
         }
-        if let Some(history) = self.history {
-            reply::bulk(out, b"history");
-            reply::bulk(out, history.to_text().as_bytes());
-        }
+        reply::bulk(out, b"history");
+        reply::bulk(out, self.history.to_text().as_bytes());
         if !self.horizons.is_empty() {
             reply::bulk(out, b"horizons");
             reply::bulk(out, self.horizons.to_text().as_bytes());
@@ -144,25 +140,17 @@ impl Hello {
         }
         let field = |name: &str| pairs.iter().find(|[word, _]| word.eq_ignore_ascii_case(name.as_bytes()));
         let needed = |name: &str| field(name).map(|[_, value]| *value).ok_or_else(|| malformed(&format!("no {name}")));
-        let protocol = |name, value| {
-            parse_number(value).and_then(|number| u32::try_from(number).ok()).ok_or_else(|| malformed(name))
-        };
         Ok(Self {
-            protocol_version: protocol("protocol", needed("protocol")?)?,
-            capabilities: match field("speaks") {
-                None => Capabilities::UNSTATED,
-                Some([_, speaks]) => Capabilities {
-                    newest_protocol: protocol("speaks", speaks)?,
-                    release: field("features").map_or(Release::Unsupported, |[_, names]| Release::from_features(names)),
-                },
-            },
+            release: field("features").map_or(Release::Unsupported, |[_, names]| Release::from_features(names)),
             cluster: text(needed("cluster")?)?,
             cluster_id: field("cluster_id")
                 .map(|[_, id]| ClusterId::parse(id).ok_or_else(|| malformed("cluster_id")))
                 .transpose()?,
-            history: field("history")
-                .map(|[_, history]| History::parse(history).ok_or_else(|| malformed("history")))
-                .transpose()?,
+            history: match field("history") {
+                Some([_, text]) => History::parse(text).ok_or_else(|| malformed("history"))?,
+                // An unsupported node may omit it, and is to be refused for its release.
+                None => History::default(),
+            },
             horizons: match field("horizons") {
                 Some([_, text]) => Horizons::parse(text).ok_or_else(|| malformed("horizons"))?,
                 None => Horizons::default(),
@@ -195,8 +183,7 @@ impl fmt::Debug for Hello {
             .field("history", &self.history)
             .field("horizons", &self.horizons)
             .field("node", &self.node)
-            .field("protocol_version", &self.protocol_version)
-            .field("capabilities", &self.capabilities)
+            .field("release", &self.release)
             .field("fingerprint", &format_args!("{:x}", self.fingerprint))
             .field("settings", &self.settings)
             .field("incarnation", &self.incarnation)
@@ -238,7 +225,6 @@ mod tests {
     use ringkv_base::version::Version;
 
     use super::*;
-    use crate::BASE_PROTOCOL;
     use crate::testing::{decode_requests, hello};
 
     fn parse(bytes: &[u8]) -> Result<Hello, HandshakeError> {
@@ -252,8 +238,6 @@ mod tests {
         fn a_hello_survives_a_round_trip(
             cluster in ".*",
             node in ".*",
-            protocol_version in any::<u32>(),
-            newest_protocol in BASE_PROTOCOL..,
             fingerprint in any::<u64>(),
             settings in prop::collection::vec((".*", ".*"), 0..5),
             incarnation in any::<u64>(),
@@ -262,14 +246,14 @@ mod tests {
             let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
             let marker = |hlc| Version::new(ringkv_base::version::Hlc(hlc), NodeNumber(1), incarnation);
             let flush_markers = FlushMarkers { started: marker(3).into(), committed: marker(2).into() };
-            let capabilities = Capabilities { newest_protocol, release: Release::CURRENT };
+            let release = Release::CURRENT;
             let sync_state = SyncState::Syncing;
             let sent = Hello {
                 topology: Some(b"{}".to_vec()),
                 cluster_id: ClusterId::new(fingerprint % 3),
                 horizons: Horizons::default(),
-                history: (fingerprint % 2 == 0).then(|| History { counted: incarnation, ..History::default() }),
-                cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
+                history: History { counted: incarnation, ..History::default() },
+                cluster, node, release, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
             };
             let mut bytes = Vec::new();
             sent.encode(&mut bytes);
@@ -294,7 +278,6 @@ mod tests {
         for line in [
             "RHELLO",
             "RHELLO protocol",
-            "RHELLO protocol one cluster c node n start 1 fingerprint f",
             "RHELLO protocol 1 cluster c node n start 1 fingerprint g",
             "RHELLO protocol 1 cluster c node n start -1 fingerprint f",
             "RHELLO protocol 1 cluster c start 1 fingerprint f",

@@ -14,20 +14,21 @@ use ringkv_base::version::{Hlc, Incarnation};
 use super::handshake::{REFUSAL_CODE, SEPARATE_CODE};
 use super::hello::malformed;
 use crate::messages::wire::{bulk_number, parse_incarnation, parse_number};
-use crate::{Capabilities, HandshakeError, Horizons, Release, SyncState};
+use crate::release::SPEAKS;
+use crate::{HandshakeError, Horizons, Release, SyncState};
 
 /// The first element of the reply.
 const WELCOME: &[u8] = b"WELCOME";
-/// The number of elements that every release knows.
-const PROTOCOL_5_PARTS: usize = 9;
-/// The position of the changes of users, behind `speaks` and `features`.
-const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
+/// The position of `features`, behind nine elements and `speaks`.
+const FEATURES_PART: usize = 10;
+/// The position of the changes of users.
+const USERS_PART: usize = FEATURES_PART + 1;
 const CLUSTER_ID_PART: usize = USERS_PART + 1;
 const HORIZONS_PART: usize = CLUSTER_ID_PART + 1;
 const TOPOLOGY_PART: usize = HORIZONS_PART + 1;
 
 /// The reply to an accepted [`Hello`](crate::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
-/// capabilities take two elements, like `speaks` and `features`.
+/// release takes two elements, like `speaks` and `features`.
 /// The changes of users may follow, then the cluster's id or 0, the horizons, and the topology. Further elements are ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HelloReply {
@@ -46,14 +47,14 @@ pub struct HelloReply {
     pub sync_state: SyncState,
     /// The flushes that the replying node knows of.
     pub flush_markers: FlushMarkers,
-    /// What the replying node supports.
-    pub capabilities: Capabilities,
+    /// The replying node's release.
+    pub release: Release,
     /// The cluster's id, if the replying node knows it.
     pub cluster_id: Option<ClusterId>,
     /// The horizons that the connecting node must have acted on, and no others.
     pub horizons: Horizons,
     /// The replying node's [`ClusterState`](ringkv_base::topology::ClusterState) as JSON, if its epoch is later than that of the
-    /// connecting node. A node of 0.5.0 gets none, since it cannot read the empty horizons that may precede it.
+    /// connecting node.
     pub topology: Option<Vec<u8>>,
 }
 
@@ -80,8 +81,8 @@ impl HelloReply {
         reply::bulk(out, self.sync_state.word().as_bytes());
         reply::bulk(out, &self.flush_markers.started.to_text());
         reply::bulk(out, &self.flush_markers.committed.to_text());
-        bulk_number(u64::from(self.capabilities.newest_protocol), out);
-        reply::bulk(out, self.capabilities.release.features().as_bytes());
+        reply::bulk(out, SPEAKS);
+        reply::bulk(out, self.release.features().as_bytes());
         if has_users {
             reply::bulk(out, users);
         }
@@ -120,8 +121,8 @@ impl HelloReply {
     }
 
     fn from_parts(parts: &[Bytes]) -> Option<Self> {
-        let (head, further) = parts.split_first_chunk::<PROTOCOL_5_PARTS>()?;
-        let [head, node, incarnation, known_incarnation, clock, wall_clock, sync_state, started, committed] = head;
+        let [head, node, incarnation, known_incarnation, clock, wall_clock, sync_state, started, committed] =
+            parts.first_chunk()?;
         if head != WELCOME {
             return None;
         }
@@ -139,13 +140,7 @@ impl HelloReply {
                 None => Horizons::default(),
             },
             topology: parts.get(TOPOLOGY_PART).map(|json| json.to_vec()),
-            capabilities: match further {
-                [] => Capabilities::UNSTATED,
-                [speaks, further @ ..] => Capabilities {
-                    newest_protocol: u32::try_from(parse_number(speaks)?).ok()?,
-                    release: further.first().map_or(Release::Unsupported, |names| Release::from_features(names)),
-                },
-            },
+            release: parts.get(FEATURES_PART).map_or(Release::Unsupported, |names| Release::from_features(names)),
         })
     }
 }
@@ -181,7 +176,6 @@ mod tests {
             numbers in any::<[u64; 4]>(),
             state_index in 0_usize..3,
             markers in [versions(), versions()],
-            newest_protocol in any::<u32>(),
             topology in any::<Option<Vec<u8>>>(),
         ) {
             let sent = HelloReply {
@@ -192,7 +186,7 @@ mod tests {
                 wall_clock: UnixMs(numbers[3]),
                 sync_state: [SyncState::Empty, SyncState::Syncing, SyncState::InSync][state_index],
                 flush_markers: FlushMarkers { started: markers[0].into(), committed: markers[1].into() },
-                capabilities: Capabilities { newest_protocol, release: Release::CURRENT },
+                release: Release::CURRENT,
                 cluster_id: ClusterId::new(numbers[0] % 3),
                 horizons: (0..).map(ringkv_base::ring::NodeNumber).zip(numbers.map(Hlc)).take(state_index).collect(),
                 topology,
@@ -208,12 +202,12 @@ mod tests {
     fn elements_of_later_releases_are_ignored() {
         let marker = Version::default().to_string();
         let mut parts: Vec<Bytes> =
-            ["WELCOME", "b", "7", "0", "5", "6", "caught-up", &marker, &marker, "9", "x-of-later", "y"]
+            ["WELCOME", "b", "7", "0", "5", "6", "caught-up", &marker, &marker, "9", "release-0.7", "y"]
                 .map(|part| Bytes::copy_from_slice(part.as_bytes()))
                 .to_vec();
         let hello_reply = HelloReply::from_frame(ReplyFrame::Array(parts.clone())).unwrap();
-        assert_eq!(hello_reply.capabilities, Capabilities { newest_protocol: 9, release: Release::Unsupported });
-        parts.truncate(PROTOCOL_5_PARTS - 1);
+        assert_eq!(hello_reply.release, Release::CURRENT);
+        parts.truncate(8);
         assert_eq!(HelloReply::from_frame(ReplyFrame::Array(parts)), Err(malformed("not a welcome")));
     }
 

@@ -7,5 +7,4 @@ pub(super) mod hello;
 pub(super) mod hello_reply;
 pub(super) mod history;
 pub(super) mod horizons;
-pub(super) mod probe;
 pub(super) mod secret_proof;

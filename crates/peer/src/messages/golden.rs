@@ -14,6 +14,7 @@ use crate::{PeerRequest, UpdateRequest};
 
 pub const PROTOCOL_5: &str = include_str!("../../../../tests/golden/protocol-5.txt");
 pub const PROTOCOL_6: &str = include_str!("../../../../tests/golden/protocol-6.txt");
+pub(crate) const HANDSHAKE: &str = include_str!("../../../../tests/golden/handshake.txt");
 pub(crate) const COLLECTIONS: &str = include_str!("../../../../tests/golden/collections.txt");
 pub(crate) const MEMBERSHIP: &str = include_str!("../../../../tests/golden/membership.txt");
 pub(crate) const ONE_ROUND: &str = include_str!("../../../../tests/golden/one-round.txt");

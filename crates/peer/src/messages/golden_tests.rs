@@ -22,14 +22,14 @@ use ringkv_base::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Vers
 use crate::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 
 use super::golden::{
-    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HORIZONS, KEYED_DIGESTS, MEMBERSHIP,
-    ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SETTLING, WATCHES, bytes_of, lines,
+    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HANDSHAKE, HORIZONS, KEYED_DIGESTS,
+    MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SETTLING, WATCHES, bytes_of, lines,
 };
 use crate::testing::{decode_replies, decode_requests};
 use crate::values::{ValueOffer, ValueRequest, encode_offer};
 use crate::{
-    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Hello, HelloReply, Intent,
-    ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ReadRecord,
+    BatchedWrite, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Hello, HelloReply, History, Horizons,
+    Intent, ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ReadRecord,
     ReadResult, ReadResults, Reason, Release, RemovalRequest, RemovedKey, ScannedKey, SyncState, TransactionRequest,
     TransactionWrite, UpdateRequest, UpdateResult, Watermark,
 };
@@ -247,12 +247,11 @@ fn hellos() -> Vec<(&'static str, Hello)> {
     let plain = Hello {
         topology: None,
         cluster_id: None,
-        horizons: crate::Horizons::default(),
-        history: None,
+        horizons: Horizons::default(),
+        history: History { began: UnixMs(1), counted: Incarnation::new(2), newest: Hlc(3) },
         cluster: "test".into(),
         node: NodeId::from("node-1"),
-        protocol_version: 5,
-        capabilities: CAPABILITIES_6,
+        release: Release::PREVIOUS,
         fingerprint: 0xf1,
         settings: vec![("replication_factor".into(), "3".into()), ("virtual_nodes".into(), "256".into())],
         incarnation: Incarnation::new(7),
@@ -260,13 +259,19 @@ fn hellos() -> Vec<(&'static str, Hello)> {
         flush_markers: flush_markers(),
         secret: None,
     };
-    vec![("secret", Hello { secret: Some(b"swordfish\xff".to_vec()), ..plain.clone() }), ("plain", plain)]
+    let with_id = Hello { cluster_id: ClusterId::new(42), ..plain.clone() };
+    vec![
+        ("secret", Hello { secret: Some(b"swordfish\xff".to_vec()), ..plain.clone() }),
+        ("plain", plain),
+        ("horizons", Hello { horizons: horizons(), ..with_id.clone() }),
+        ("id", with_id),
+    ]
 }
 
 fn hello_replies() -> Vec<(&'static str, HelloReply)> {
     let hello_reply = HelloReply {
         cluster_id: None,
-        horizons: crate::Horizons::default(),
+        horizons: Horizons::default(),
         topology: None,
         node: NodeId::from("node-2"),
         incarnation: Incarnation::new(7),
@@ -275,13 +280,19 @@ fn hello_replies() -> Vec<(&'static str, HelloReply)> {
         wall_clock: UnixMs(1_700_000_000_000),
         sync_state: SyncState::InSync,
         flush_markers: flush_markers(),
-        capabilities: CAPABILITIES_6,
+        release: Release::PREVIOUS,
     };
-    vec![("welcome", hello_reply)]
+    let with_id = HelloReply { cluster_id: ClusterId::new(42), ..hello_reply.clone() };
+    vec![
+        ("welcome", hello_reply),
+        ("horizons", HelloReply { horizons: horizons(), ..with_id.clone() }),
+        ("id", with_id),
+    ]
 }
 
-/// The capabilities of a node with protocol 6. They name no features, because the names are not part of the format.
-const CAPABILITIES_6: Capabilities = Capabilities { newest_protocol: 6, release: Release::Unsupported };
+fn horizons() -> Horizons {
+    [(NodeNumber(1), Hlc(5)), (NodeNumber(2), Hlc(9))].into_iter().collect()
+}
 
 fn value_requests() -> Vec<(&'static str, ValueRequest<'static>)> {
     let request: &[&[u8]] = &[b"RSET", b"k", b"", b"0000000000001234-0002-000000000007"];
@@ -465,21 +476,14 @@ fn replies_keep_their_bytes() {
 }
 
 #[test]
-fn the_greetings_of_release_0_1_are_recognised() {
-    let golden = lines(PROTOCOL_5);
-    for name in ["hello:plain", "hello:secret"] {
-        assert_eq!(hello_in(&bytes_of(golden[name])).capabilities.release, Release::Unsupported);
-    }
-    assert_eq!(hello_reply_in(&bytes_of(golden["welcome:welcome"])).capabilities.release, Release::Unsupported);
+fn the_handshake_keeps_its_bytes() {
+    assert_golden(HANDSHAKE, "hello:", &hellos(), Hello::encode, hello_in);
+    assert_golden(HANDSHAKE, "welcome:", &hello_replies(), HelloReply::encode, hello_reply_in);
 }
 
 #[test]
 fn messages_with_the_id_of_the_cluster_keep_their_bytes() {
-    let (cluster_id, capabilities) = (ClusterId::new(42), CAPABILITIES_6);
-    let hello = Hello { cluster_id, capabilities, ..hellos().remove(1).1 };
-    assert_golden(CLUSTER_ID, "hello:", &[("id", hello)], Hello::encode, hello_in);
-    let hello_reply = HelloReply { capabilities, cluster_id, ..hello_replies().remove(0).1 };
-    assert_golden(CLUSTER_ID, "welcome:", &[("id", hello_reply)], HelloReply::encode, hello_reply_in);
+    let cluster_id = ClusterId::new(42);
     let report = PeerReply::Disk(Box::new(DiskReport { cluster_id, ..DiskReport::default() }));
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
     assert_golden(CLUSTER_ID, "reply:", &[("report", report)], PeerReply::encode, read);
@@ -495,22 +499,13 @@ fn requests_about_watched_keys_keep_their_bytes() {
 #[test]
 fn messages_about_horizons_keep_their_bytes() {
     let nodes = vec![NodeNumber(1), NodeNumber(2)];
-    let horizons = || nodes.iter().copied().zip([Hlc(5), Hlc(9)]).collect();
-    let before = |name: &str| bytes_of(lines(CLUSTER_ID)[name]);
-    let hello = Hello { horizons: horizons(), ..hello_in(&before("hello:id")) };
-    assert_golden(HORIZONS, "hello:", &[("horizons", hello)], Hello::encode, hello_in);
-    let hello_reply = HelloReply { horizons: horizons(), ..hello_reply_in(&before("welcome:id")) };
-    assert_golden(HORIZONS, "welcome:", &[("horizons", hello_reply)], HelloReply::encode, hello_reply_in);
     let absent = PeerRequest::Removal(RemovalRequest::Absent { epoch: 4, nodes: nodes.clone() });
     let exclude = PeerRequest::Removal(RemovalRequest::Exclude { epoch: 4, horizon: Hlc(9), nodes });
     assert_golden_requests(HORIZONS, "request:", vec![("absent", absent), ("exclude", exclude)]);
 }
 
 #[test]
-fn what_this_release_adds_keeps_its_bytes() {
-    assert_golden(PROTOCOL_6, "hello:", &hellos(), Hello::encode, hello_in);
-    assert_golden(PROTOCOL_6, "welcome:", &hello_replies(), HelloReply::encode, hello_reply_in);
-
+fn the_messages_about_large_values_keep_their_bytes() {
     let values = value_requests().into_iter().map(|(name, request)| (name, PeerRequest::Value(request)));
     assert_golden_requests(PROTOCOL_6, "value:", values.collect());
 

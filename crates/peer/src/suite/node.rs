@@ -120,7 +120,7 @@ impl LocalNode for TestNode {
             wall_clock: WALL_CLOCK,
             sync_state: SyncState::InSync,
             flush_markers: FlushMarkers::default(),
-            capabilities: self.hello.capabilities,
+            release: self.hello.release,
         };
         Ok((index_of(&theirs.node)?, hello_reply))
     }

@@ -13,9 +13,7 @@ use ringkv_base::pubsub::Message;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::{boxed, join_all};
 use ringkv_base::version::Version;
-use ringkv_peer::{
-    Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, RelayRequest, Release, ServerRequest,
-};
+use ringkv_peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, RelayRequest, ServerRequest};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::codec::Decoder;
 
@@ -126,11 +124,8 @@ impl AllNodes<'_> {
     /// The best third node to ask `node`. While no link changes, it is the same one, so messages keep their order.
     pub(super) fn relay_to(self, node: NodeNumber) -> Option<NodeNumber> {
         let replica = &self.0.replica;
-        let can_relay = |&relay: &NodeNumber| {
-            replica.peer_has(relay, Release::V0_6)
-                && !replica.broken_links.contains(relay, node)
-                && self.0.is_reached_by(relay)
-        };
+        let can_relay =
+            |&relay: &NodeNumber| !replica.broken_links.contains(relay, node) && self.0.is_reached_by(relay);
         self.0.linked_nodes().filter(can_relay).min_by_key(|&relay| replica.slow_nodes.contains(relay))
     }
 

@@ -22,7 +22,7 @@ use ringkv_base::util::sort;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::{Base, DigestKind, Incarnation, Version};
 use ringkv_peer::{
-    DigestState, KeyStates, PeerMessage, PeerReply, PeerRequest, PeerResponse, Release, SlotAnswer, SlotQuestion,
+    DigestState, KeyStates, PeerMessage, PeerReply, PeerRequest, PeerResponse, SlotAnswer, SlotQuestion,
 };
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -97,12 +97,10 @@ impl<'a> Holders<'a> {
 
     /// Makes one attempt to find enough holders among `nodes`. What it has found stays known if the future is dropped.
     pub(super) async fn search(&mut self, nodes: &[NodeNumber], goal: Goal<'_>) {
-        let mut replied = self.compare_digests(nodes, goal).await;
+        let replied = self.compare_digests(nodes, goal).await;
         if self.method == Method::KeyByKey {
-            let replica = &self.coordinator.replica;
-            replied.retain(|node| *node == replica.number || replica.peer_has(*node, Release::V0_6));
             self.compare_keys(replied, nodes, goal).await;
-            self.patience = (2 * self.patience).min(replica.config.request_timeout());
+            self.patience = (2 * self.patience).min(self.coordinator.replica.config.request_timeout());
         }
     }
 

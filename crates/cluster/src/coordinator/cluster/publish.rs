@@ -123,7 +123,7 @@ impl ConsistentHashingKvStore {
         pending
     }
 
-    /// Has a third node pass a message on to `node`, if the link to that is broken. One of 0.5.0 does not count the subscribers.
+    /// Has a third node pass a message on to `node`, if the link to that is broken.
     #[cold]
     fn relay(
         &self,
@@ -138,6 +138,7 @@ impl ConsistentHashingKvStore {
         if let Some(relay) = nodes.relay_to(node) {
             return Some(nodes.send_through(relay, node, &PeerRequest::Publish(message), |ask| send(relay, ask)));
         }
+        // No third node could send an answer back, so the message goes without a count of its receivers.
         let relay = self.linked_nodes().find(|&relay| !self.replica.broken_links.contains(relay, node))?;
         drop(send(relay, encode_message(message, |message| PeerRequest::Server(ServerRequest::Relay(node, message)))));
         None

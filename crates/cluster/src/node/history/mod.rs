@@ -165,7 +165,7 @@ impl NodeHistory {
         self.check_own(ours, theirs.cluster_id, state)?;
         let their_cluster = KnownCluster { id: theirs.cluster_id, state };
         let our_cluster = KnownCluster { id: self.cluster_id(), state: ours };
-        match is_separate(peer, theirs.history.unwrap_or_default(), their_cluster, our_cluster) {
+        match is_separate(peer, theirs.history, their_cluster, our_cluster) {
             true => Err(HandshakeError::SeparateThere(theirs.node.clone())),
             false => Ok(()),
         }
@@ -173,15 +173,14 @@ impl NodeHistory {
 
     /// From now on this node shares the history of a peer that it has accepted, and which has installed `state`.
     pub(super) fn share(&self, theirs: &Hello, state: &ClusterState) {
-        let history = theirs.history.unwrap_or_default();
         if theirs.cluster_id.is_some() {
             return;
         }
-        self.began.fetch_min(history.began.0, Ordering::AcqRel);
+        self.began.fetch_min(theirs.history.began.0, Ordering::AcqRel);
         let has_same_placement = state.change.is_none() && state.switched_at == self.replica.topology.epoch;
         // Without disks a cluster has no id, and the peer may merely have been removed while it was cut off.
         if self.loaded.is_some() && has_same_placement && theirs.sync_state == SyncState::InSync {
-            self.newest_of_peers.fetch_max(history.newest.0, Ordering::AcqRel);
+            self.newest_of_peers.fetch_max(theirs.history.newest.0, Ordering::AcqRel);
         }
     }
 

@@ -12,7 +12,7 @@ use ringkv_base::version::Incarnation;
 use ringkv_peer::{HandshakeError, Hello, HelloReply, Horizons, SyncState, Watermark};
 use tokio::time::Instant;
 
-use super::peer_capabilities::{HandshakeMessage, PeerCapabilities};
+use super::peer_release::{HandshakeMessage, PeerRelease};
 use crate::replica::Replica;
 
 /// What this node knows about one peer, from handshakes and watermarks.
@@ -33,8 +33,8 @@ pub(in crate::replica) struct PeerInfo {
     pub(super) clock_offset_ms: AtomicI64,
     /// Whether a warning about the peer's clock is active.
     pub(super) clock_warned: AtomicBool,
-    /// What the peer supports.
-    pub(super) capabilities: PeerCapabilities,
+    /// The release that the peer runs.
+    pub(super) release: PeerRelease,
     /// When it was last refused for its release, unless it has been accepted since.
     pub(super) unsupported_at: Mutex<Option<Instant>>,
     /// Whether the link to it is up.
@@ -59,7 +59,7 @@ impl Replica {
         let (peer_info, incarnation) = (&self.peers[peer.as_usize()], theirs.incarnation.get());
         let latest = peer_info.latest_incarnation.fetch_max(incarnation, Ordering::AcqRel);
         let in_hello = peer_info.incarnation_in_hello.fetch_max(incarnation, Ordering::AcqRel);
-        self.record_capabilities(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.capabilities);
+        self.record_release(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.release);
         Incarnation::new(if latest > incarnation { latest } else { in_hello })
     }
 
@@ -84,7 +84,7 @@ impl Replica {
             wall_clock: self.machine_time(),
             sync_state: self.syncing.state(),
             flush_markers: self.store.flush_markers(),
-            capabilities: self.capabilities,
+            release: self.release,
             cluster_id,
             horizons,
             topology,
@@ -119,7 +119,7 @@ impl Replica {
         }
         peer_info.our_incarnation.store(ours.get(), Ordering::Release);
         peer_info.latest_incarnation.fetch_max(hello_reply.incarnation.get(), Ordering::AcqRel);
-        self.record_capabilities(peer, HandshakeMessage::HelloReply, hello_reply.incarnation, hello_reply.capabilities);
+        self.record_release(peer, HandshakeMessage::HelloReply, hello_reply.incarnation, hello_reply.release);
         if let Err(drift) = self.clock.observe(hello_reply.clock, now) {
             tracing::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
         }

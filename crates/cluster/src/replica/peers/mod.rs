@@ -7,7 +7,7 @@ mod clock_drift_warning;
 pub(super) mod clocks;
 pub(super) mod contact;
 pub(super) mod fan_out;
-mod peer_capabilities;
+mod peer_release;
 pub(super) mod releases;
 pub(super) mod silence;
 pub(super) mod slow_nodes;

@@ -1,6 +1,6 @@
 //! Which release each peer has, by its last handshake. `peer/release.rs` says what the older one lacks.
 //!
-//! Every connection begins with a handshake, in which the peer reports its capabilities before any data passes,
+//! Every connection begins with a handshake, in which the peer reports its release before any data passes,
 //! whichever side dialled. So a peer that comes back as an earlier release is never sent what only the later one
 //! understood.
 //!
@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Incarnation;
-use ringkv_peer::{Capabilities, HandshakeError, Release};
+use ringkv_peer::{HandshakeError, Release};
 use tokio::time::Instant;
 
-use super::peer_capabilities::HandshakeMessage;
+use super::peer_release::HandshakeMessage;
 use crate::replica::Replica;
 
 /// For how long a member is known to run an unsupported release. While it runs, it is dialled about once a second.
@@ -59,7 +59,7 @@ impl Replica {
     /// The same node, acting as one of an earlier release. For tests.
     #[must_use]
     pub fn with_release(self, release: Release) -> Self {
-        Self { capabilities: Capabilities::of(release), ..self }
+        Self { release, ..self }
     }
 
     /// The same node with only these fast paths. For tests.
@@ -68,9 +68,9 @@ impl Replica {
         Self { fast_paths, ..self }
     }
 
-    /// What this node tells its peers that it supports.
-    pub(crate) fn capabilities(&self) -> Capabilities {
-        self.capabilities
+    /// The release that this node reports to its peers.
+    pub(crate) fn release(&self) -> Release {
+        self.release
     }
 
     /// Whether this node drops tombstones without waiting for the proof by digests.
@@ -78,22 +78,26 @@ impl Replica {
         self.fast_paths.early_tombstone_drop
     }
 
+    /// The release of `peer` by the last handshake; `None` before the first one. A later release counts as this one.
+    pub fn peer_release(&self, peer: NodeNumber) -> Option<Release> {
+        self.peers[peer.as_usize()].release.get()
+    }
+
     /// Whether there has been a handshake with `peer`.
     pub fn has_met(&self, peer: NodeNumber) -> bool {
-        self.peer_has(peer, Release::PREVIOUS)
+        self.peer_release(peer).is_some()
     }
 
     /// Whether both this node and `peer` have `release` or a later one; false before the first handshake.
     pub fn peer_has(&self, peer: NodeNumber, release: Release) -> bool {
-        self.peers[peer.as_usize()].capabilities.has(release)
+        self.release >= release && self.peer_release(peer) >= Some(release)
     }
 
     /// Whether every node of the cluster has `release` or a later one, as far as known here. An unreachable node counts
     /// by its last handshake, and not at all before the first one: a node that is down must not hold the others back.
     pub fn all_have(&self, release: Release) -> bool {
-        let mut peers = self.topology.numbers().filter(|&node| node != self.number);
-        self.capabilities.release >= release
-            && !peers.any(|peer| self.peers[peer.as_usize()].capabilities.is_before(release))
+        let peers = self.topology.numbers().filter(|&node| node != self.number);
+        self.release >= release && peers.filter_map(|peer| self.peer_release(peer)).all(|theirs| theirs >= release)
     }
 
     /// Whether requests in doubt are decided by the ledgers.
@@ -109,11 +113,6 @@ impl Replica {
     /// Whether updates are tried in one round.
     pub(crate) fn has_one_round_updates(&self) -> bool {
         self.fast_paths.one_round_updates
-    }
-
-    /// The newest protocol that `peer` supports, by the last handshake; `None` before the first one.
-    pub fn peer_newest_protocol(&self, peer: NodeNumber) -> Option<u32> {
-        self.peers[peer.as_usize()].capabilities.newest_protocol()
     }
 
     /// Notes that `peer` has just turned out to run an unsupported release.
@@ -149,19 +148,18 @@ impl Replica {
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and the one before.
-    pub(in crate::replica) fn record_capabilities(
+    pub(super) fn record_release(
         &self,
         peer: NodeNumber,
         source: HandshakeMessage,
         incarnation: Incarnation,
-        theirs: Capabilities,
+        theirs: Release,
     ) {
-        let ours = self.capabilities;
-        let (before, now) = self.peers[peer.as_usize()].capabilities.record(source, incarnation, theirs, ours);
+        let was_earlier = self.peer_release(peer).is_some_and(|before| before < self.release);
+        let is_earlier = self.peers[peer.as_usize()].release.record(source, incarnation, theirs) < self.release;
         *self.peers[peer.as_usize()].unsupported_at.lock() = None;
-        let was_earlier = before.is_some_and(|before| before < ours.release);
         let node = self.topology.name(peer);
-        match (was_earlier, now < ours.release) {
+        match (was_earlier, is_earlier) {
             (false, true) => tracing::info!("{node} runs an earlier release: the two do together what both know"),
             (true, false) => tracing::info!("{node} runs the same release as this node now"),
             (false, false) | (true, true) => {}

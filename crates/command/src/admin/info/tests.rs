@@ -119,7 +119,7 @@ fn each_peer_has_a_line_with_its_state() {
     let mut bench = TestBench::three_nodes();
     bench.peers.set(NodeNumber(2), true);
     let text = bench.ask("INFO ring");
-    let link = "link_age_ms=1500,clock_offset_ms=-7,in_flight=3,speaks=0";
+    let link = "link_age_ms=1500,clock_offset_ms=-7,in_flight=3,release=unknown";
     assert_eq!(value(&text, "peers_known"), Some("2"));
     assert_eq!(value(&text, "peers_up"), Some("1"));
     let expected = format!("id=node-2,host=127.0.0.1,port=7002,state=down,health=down,{link}");

@@ -85,7 +85,7 @@ pub enum CommandId {
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
     RPrepare, RAccept, RBase, RCall, RDone, RStop, RCas, RSteps,
     RScan,
-    RHold, RPlace, RTake, RSettle, RRetag, RCopyTag,
+    RHold, RPlace, RTake, RSettle, RCopyTag,
     RSums,
     RPick, RFreq, RIdleTime,
     RSets, RAgain, RGets, RBrief, RCheck, RValue, RTxn, RScript, RFunctions, RBarrier, RClaim, RFollow,

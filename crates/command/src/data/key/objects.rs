@@ -9,7 +9,7 @@ use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
 use ringkv_cluster::coordinator::QuorumError;
 use ringkv_cluster::replica::FanOut;
-use ringkv_peer::{PeerReply, Release, ServerRequest};
+use ringkv_peer::{PeerReply, ServerRequest};
 use ringkv_store::combined_frequency;
 
 use super::read_query::ReadQuery;
@@ -60,15 +60,11 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
 #[inline(never)]
 pub(crate) fn idle_time(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
     // EXEC serves it alone, and carries out no read for it.
-    if !tracks_idle_times(context.server) && !context.batch.is_within_exec {
+    if !context.server.settings.track_idle_time && !context.batch.is_within_exec {
         return context.read_one(spec, |_, _| Ok(ReadQuery::IdleTime));
     }
     context.batch.join(context.request, JoinedCommand::IdleTime(context.request.bytes(2)), context.state.protocol);
     Ok(Flow::Next)
-}
-
-fn tracks_idle_times(server: &Server) -> bool {
-    server.settings.track_idle_time && server.replica.all_have(Release::V0_6)
 }
 
 /// TOUCH: has the keys count as used, since the lookups of EXISTS leave them idle.
@@ -86,7 +82,8 @@ pub(crate) async fn idle_times(server: &Server, state: &SessionState, keys: &[By
     let Server { replica, coordinator, .. } = server;
     let ask = |key: &Bytes| {
         let replicas = replica.topology.replicas(Slot::of_key(key));
-        let peers = coordinator.linked_nodes().filter(|&peer| replicas.contains(peer) && tracks_idle_times(server));
+        let peers =
+            coordinator.linked_nodes().filter(|&peer| replicas.contains(peer) && server.settings.track_idle_time);
         FanOut::to_all(&*coordinator.peers, peers, &ServerRequest::IdleTime(key).into())
     };
     let asked: Vec<_> = keys.iter().map(ask).collect();
@@ -106,10 +103,10 @@ pub(crate) async fn idle_times(server: &Server, state: &SessionState, keys: &[By
 async fn shortest_idle_time(server: &Server, key: &Bytes, asked: FanOut) -> Result<Option<u64>, EncodedReply> {
     let (replica, coordinator, slot) = (&server.replica, &server.coordinator, Slot::of_key(key));
     let mut times = Vec::new();
-    if coordinator.is_replica(slot) && !replica.syncing.contains(slot) && tracks_idle_times(server) {
+    if coordinator.is_replica(slot) && !replica.syncing.contains(slot) && server.settings.track_idle_time {
         times.push(own_idle_time(server, key));
     }
-    let mut is_tracked = tracks_idle_times(server);
+    let mut is_tracked = server.settings.track_idle_time;
     for (peer, reply) in asked.replies(coordinator.until_suspect()).await {
         match reply.filter(|_| !replica.is_peer_syncing(peer)) {
             Some(PeerReply::Integer(seconds)) => times.push(Some(seconds)),

@@ -15,17 +15,17 @@ static ACKS: [[u8; ACK.len()]; WAITING_MAX] = [ACK; WAITING_MAX];
 pub struct Acks {
     /// The notices and watermarks whose replies are not sent, with those of the present batch.
     count: usize,
-    /// Whether the last request was a notice of a peer that asks for its acks. A watermark alone is a heartbeat.
+    /// Whether the last request was a notice. A watermark alone is a heartbeat.
     may_wait: bool,
 }
 
 impl Acks {
-    /// Notes a request that is about to be served. Its sender has to be one that `asks_for_acks`.
+    /// Notes a request that is about to be served.
     #[inline]
-    pub(crate) fn note(&mut self, request: &PeerRequest<'_>, asks_for_acks: impl FnOnce() -> bool) {
+    pub(crate) fn note(&mut self, request: &PeerRequest<'_>) {
         let is_notice = request.is_notice();
         self.count += usize::from(is_notice || matches!(request, PeerRequest::Watermark(_)));
-        self.may_wait = is_notice && asks_for_acks();
+        self.may_wait = is_notice;
     }
 
     /// Begins the replies of a batch with the acks that wait.
@@ -60,11 +60,11 @@ mod tests {
     const OK: &str = "+OK\r\n";
 
     /// Serves a batch of requests with these replies, and returns what is sent.
-    fn serve(acks: &mut Acks, batch: &[(&PeerRequest<'_>, &str)], asks_for_acks: bool) -> String {
+    fn serve(acks: &mut Acks, batch: &[(&PeerRequest<'_>, &str)]) -> String {
         let mut out = Vec::new();
         acks.begin_batch(&mut out);
         for (request, reply) in batch {
-            acks.note(request, || asks_for_acks);
+            acks.note(request);
             out.extend_from_slice(reply.as_bytes());
         }
         acks.end_batch(&mut out, true);
@@ -88,13 +88,12 @@ mod tests {
             (&[(&notice, "-ERR no\r\n")], "-ERR no\r\n".to_owned()),
         ] {
             let mut acks = Acks::default();
-            assert_eq!(serve(&mut acks, &[(&watermark, OK), (&notice, OK)], true), "");
-            assert_eq!(serve(&mut acks, &[(&notice, OK)], true), "");
-            assert_eq!(serve(&mut acks, last, true), OK.repeat(3) + &sent);
-            assert_eq!(serve(&mut acks, &[(&write, OK)], true), OK);
+            assert_eq!(serve(&mut acks, &[(&watermark, OK), (&notice, OK)]), "");
+            assert_eq!(serve(&mut acks, &[(&notice, OK)]), "");
+            assert_eq!(serve(&mut acks, last), OK.repeat(3) + &sent);
+            assert_eq!(serve(&mut acks, &[(&write, OK)]), OK);
         }
-        assert_eq!(serve(&mut Acks::default(), &[(&notice, OK)], false), OK);
         let many = vec![(&notice, OK); WAITING_MAX + 1];
-        assert_eq!(serve(&mut Acks::default(), &many, true), OK.repeat(many.len()));
+        assert_eq!(serve(&mut Acks::default(), &many), OK.repeat(many.len()));
     }
 }

@@ -13,7 +13,7 @@ use ringkv_cluster::coordinator::{AllNodes, serve_claim, serve_ledger};
 use ringkv_cluster::node::Unanswered;
 use ringkv_cluster::node::addresses::Trust;
 use ringkv_peer::{
-    DialbackQuestion, LinkReport, LocalNode, PeerReply, PeerRequest, Release, ServerRequest, SignedAnnouncement,
+    DialbackQuestion, LinkReport, LocalNode, PeerReply, PeerRequest, ServerRequest, SignedAnnouncement,
     TransactionRequest, UpdateRequest,
 };
 
@@ -50,7 +50,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     if context.batch.cold.is_in_use && !cold_admission::admits_peer(context, &request) {
         return Ok(Flow::Barrier);
     }
-    context.batch.acks.note(&request, || server.replica.peer_has(peer, Release::V0_6));
+    context.batch.acks.note(&request);
     let out = &mut context.batch.out;
     let membership = &server.node.membership;
     let _admission = match membership.is_active().then(|| membership.fence(peer, &request)) {

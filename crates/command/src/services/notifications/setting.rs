@@ -10,7 +10,7 @@ use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_cluster::node::Node;
 use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
 use ringkv_cluster::replica::FanOut;
-use ringkv_peer::{PeerMessage, PeerReply, Release, ServerRequest};
+use ringkv_peer::{PeerMessage, PeerReply, ServerRequest};
 use tokio::sync::watch;
 
 use crate::request::context::{Context, Flow};
@@ -57,9 +57,8 @@ pub(crate) fn show_to_peer(context: &mut Context<'_>) -> Flow {
 
 /// Learns the latest change from the peers, up to the first one that has been running.
 pub(crate) async fn ask_for_classes(Server { node, replica, coordinator, .. }: &Server) {
-    let peers = coordinator.linked_nodes().filter(|&peer| replica.peer_has(peer, Release::V0_6));
     let question = ServerRequest::Events { changed_at: 0, classes: EventClasses::default() };
-    let mut asked = FanOut::to_all(&*coordinator.peers, peers, &question.into());
+    let mut asked = FanOut::to_all(&*coordinator.peers, coordinator.linked_nodes(), &question.into());
     while let Some((peer, mut response)) = asked.next(coordinator.until_suspect()).await {
         if let Some((changed_at @ 1.., classes)) = response.replies.pop().and_then(parse_change) {
             merge(node, changed_at, classes);

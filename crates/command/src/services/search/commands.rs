@@ -10,7 +10,7 @@ use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Traits, Update};
-use ringkv_peer::{Release, UpdateResult};
+use ringkv_peer::UpdateResult;
 use ringkv_search::{Definition, DocumentFilter, Verb};
 
 use super::definitions::{UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
@@ -112,9 +112,8 @@ async fn serve(
         (CommandId::FtCreate, [name, words @ ..]) => {
             let (name, definition) = (valid_name(name)?, Definition::parse(words.to_vec())?);
             acl::check_index(caller, (id, Access::READ), name.as_bytes(), &definition.prefixes)?;
-            if DocumentFilter::of(&definition)?.is_some() && !caller.0.replica.all_have(Release::V0_6) {
-                return Err(CommandError::text("An index can have a FILTER once all nodes run ringkv 0.6.0").into());
-            }
+            // A FILTER that cannot be parsed is refused before any node stores the definition.
+            DocumentFilter::of(&definition)?;
             indexes.change(|table| table.create(name, definition)).await
         }
         (CommandId::FtAlter, [_, schema, add, fields @ ..]) if is(schema, "SCHEMA") && is(add, "ADD") => {
@@ -184,7 +183,7 @@ async fn serve_cursor(
     let order =
         Order { epoch: topology.epoch, index: (index.name, index.version), shards: Vec::new(), waits: false, task };
     let is_peer = |&node: &_| node != indexes.coordinator.replica.number && topology.member(node).is_some();
-    let part = match cursor_ids::node_of(&indexes.coordinator.replica, id).filter(is_peer) {
+    let part = match cursor_ids::node_of(id).filter(is_peer) {
         Some(node) => remote::ask(indexes, node, order).await,
         None => paging::serve(indexes, order, Owner::current()).await,
     };

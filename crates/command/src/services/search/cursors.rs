@@ -75,7 +75,7 @@ impl Table {
         loop {
             let counter = self.counter.unwrap_or_else(|| fastrand::u32(..)).wrapping_add(1);
             self.counter = Some(counter);
-            let id = cursor_ids::make(replica, counter);
+            let id = cursor_ids::make(replica.number, replica.incarnation(), counter);
             if id != 0 && !self.open.contains_key(&id) {
                 return id;
             }

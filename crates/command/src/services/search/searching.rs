@@ -10,7 +10,6 @@ use ringkv_base::codec::Protocol;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::{BoxedFuture, boxed, join_all};
 use ringkv_cluster::coordinator::Deadline;
-use ringkv_peer::Release;
 use ringkv_search::{Outcome, Page, Plan, Row, SearchError, Statistics, Verb, Work};
 use tokio::time::{Instant, timeout};
 
@@ -101,8 +100,6 @@ impl<'a> Attempts<'a> {
 async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Protocol) -> Result<Bytes, Unserved> {
     let (plan, verb) = (parse(gathering.indexes, &gathering.index.definition, search).await?, search.0);
     let replica = Arc::clone(&gathering.indexes.coordinator.replica);
-    let may_load_pages =
-        plan.options.cursor.is_some() && plan.has_independent_rows() && replica.all_have(Release::V0_6);
     let (cursors, index) = (Arc::clone(&gathering.indexes.cursors), gathering.index.version);
     let write = move |plan: &Plan, outcome| {
         replica.working_memory.hold(cursors.first_reply(&replica, index, (verb, &plan.options), outcome, protocol))
@@ -112,7 +109,7 @@ async fn reply_to(mut gathering: Gathering<'_>, search: &Search, protocol: Proto
             return Box::pin(reply_to_hybrid(&mut gathering, search, &plan, protocol)).await;
         }
         if let Some(options) = plan.options.cursor
-            && may_load_pages
+            && plan.has_independent_rows()
         {
             let paging = paging::first_reply(&mut gathering, (search, &plan), options, protocol, write.clone());
             if let Some(reply) = Box::pin(paging).await? {

@@ -19,7 +19,7 @@ use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::Incarnation;
 use ringkv_cluster::coordinator::{Operation, OperationKind, Outcome};
 use ringkv_cluster::node::LogReports;
-use ringkv_peer::{DiskReport, Release, UpdateResult};
+use ringkv_peer::{DiskReport, UpdateResult};
 use ringkv_store::{RecordMeta, ascending_slots};
 use tokio::time::Instant;
 
@@ -77,9 +77,7 @@ fn processes(server: &Server) -> VecMap<NodeNumber, Incarnation> {
 }
 
 async fn copy(server: &Server, rules: &HashTags, records: &[RecordMeta]) -> Result<(), Bytes> {
-    // A change that nodes of 0.5.0 have begun has to end beside them, and they can only move a value in one step.
-    let command = if server.replica.all_have(Release::V0_6) { "RCOPYTAG" } else { "RRETAG" };
-    let words = words_of(command, rules, records.iter().map(|record| &record.key));
+    let words = words_of(rules, records.iter().map(|record| &record.key));
     match updates::run(server, parse_update(words, Protocol::Resp2)?).await {
         UpdateResult::Done { reply, .. } if !is_error(&reply) => Ok(()),
         failure => Err(failure.bytes().clone()),
@@ -119,13 +117,13 @@ async fn delete(server: &Server, records: &[RecordMeta]) -> Result<(), Bytes> {
 }
 
 /// The update that names these keys, each followed by its new one.
-fn words_of<'k>(command: &'static str, rules: &HashTags, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Bytes> {
+fn words_of<'k>(rules: &HashTags, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Bytes> {
     let pair = |key: &Bytes| {
         let mut pair = [key.clone(), key.clone()];
         rules.place(&mut pair[1]);
         pair
     };
-    [command.into()].into_iter().chain(keys.flat_map(pair)).collect()
+    ["RCOPYTAG".into()].into_iter().chain(keys.flat_map(pair)).collect()
 }
 
 #[cfg(test)]
@@ -136,8 +134,7 @@ mod tests {
 
     #[test]
     fn a_move_keeps_its_golden_bytes() {
-        for (command, name) in [("RRETAG", "retag"), ("RCOPYTAG", "copytag")] {
-            assert_eq!(words_of(command, &"mail=k".parse().unwrap(), [&"k".into()].into_iter()), forwarded_words(name));
-        }
+        let words = words_of(&"mail=k".parse().unwrap(), [&"k".into()].into_iter());
+        assert_eq!(words, forwarded_words("copytag"));
     }
 }

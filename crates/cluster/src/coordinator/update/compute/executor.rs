@@ -11,7 +11,6 @@ use ringkv_base::ring::{ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::Kind;
 use ringkv_base::version::Version;
-use ringkv_peer::Release;
 use ringkv_store::{LockingReader, StoredRecord};
 
 use super::guesses::Guesses;
@@ -125,9 +124,7 @@ impl<'a> RunScope<'a> {
         if replica.topology.is_unreplicated() {
             return true;
         }
-        replica.is_large_value(bytes)
-            && replica.all_have(Release::V0_6)
-            && ClusterView::of(replica).allows_references(slots)
+        replica.is_large_value(bytes) && ClusterView::of(replica).allows_references(slots)
     }
 }
 

@@ -12,7 +12,6 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use ringkv_base::record::Record;
 use ringkv_base::version::Version;
-use ringkv_peer::Release;
 use ringkv_store::{NewValue, StoredRecord};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -140,11 +139,10 @@ impl Overlaps {
         }
     }
 
-    /// Whether the groups that are sent now may have children. A replica of 0.5.0 would refuse those of transactions.
+    /// Whether the groups that are sent now may have children.
     #[inline]
     pub(super) fn is_worthwhile(&self, replica: &Replica) -> bool {
         Duration::from_micros(self.total_wait.load(Ordering::Relaxed).into()) >= replica.fast_paths.overlap_after
-            && replica.all_have(Release::V0_6)
     }
 
     /// The ancestors of a group that has these keys, if it can begin `now`.

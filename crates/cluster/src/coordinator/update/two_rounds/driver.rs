@@ -8,7 +8,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::{self, Phase};
 use ringkv_base::value::Value;
 use ringkv_base::version::Version;
-use ringkv_peer::{ReadValue, Release, TransactionRequest};
+use ringkv_peer::{ReadValue, TransactionRequest};
 use ringkv_store::{StoredRecord, is_large_record};
 use tokio::time::Instant;
 
@@ -131,10 +131,6 @@ impl Host for UpdateEngine {
 
     fn is_large_value(&self, bytes: usize) -> bool {
         self.replica.is_large_value(bytes)
-    }
-
-    fn all_take_references(&self) -> bool {
-        self.replica.all_have(Release::V0_6)
     }
 
     fn has_many_cold_values(&self, keys: &mut dyn Iterator<Item = &[u8]>, now: UnixMs) -> bool {

@@ -10,7 +10,6 @@ use ringkv_base::ring::{NodeNumber, Slot, has_hash_tag};
 use ringkv_base::topology::{ChangeOptions, ChangeRequest, ClusterState, Topology};
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::vec_map::VecMap;
-use ringkv_peer::Release;
 use ringkv_store::Footprint;
 use tokio::time::{Instant, sleep};
 
@@ -79,12 +78,6 @@ impl TagRequest {
             let Some(next) = next.map_err(|reason| format!("ERR {reason}"))? else {
                 return Ok(vec!["the rules say so already".to_owned()]);
             };
-            if !replica.all_have(Release::V0_6) {
-                return Err(
-                "ERR a node runs release 0.5.0, which can lose keys in a power cut while they move; upgrade all nodes first"
-                    .to_owned(),
-            );
-            }
             let (rules, topology) = (&next.next_settings().hash_tags, &*replica.topology);
             let forecasts = ask_all(proposer, &state, rules).await?;
             let round_trip = topology.numbers().filter_map(|node| Some(proposer.peers.status(node)?.round_trip)).max();

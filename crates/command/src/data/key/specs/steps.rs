@@ -30,34 +30,22 @@ pub(crate) const STEPS: &[CommandSpec] = &[
         .arguments(&[Argument::key(), TEMP_EXPIRY, EXPIRY.optional()])
         .handler(moves::rsettle)
         .events(Events::Remove('g', "del")),
-    tag_step(
-        CommandId::RRetag,
-        "rretag",
-        "0.5.0",
-        "Moves values to the keys that new rules for hash tags give their names.",
-    )
-    .handler(moves::retag),
-    tag_step(
+    CommandSpec::new(
         CommandId::RCopyTag,
         "rcopytag",
-        "0.6.0",
+        -3,
         "Copies values to the keys that new rules for hash tags give their names.",
     )
-    .handler(moves::copy_to_tag),
+    .documented(Group::Internal, "0.6.0", "O(N), N being the number of keys")
+    .flags(INTERNAL.union(Flags::WRITE))
+    .keys(KeySpec::every(1, &["RW", "update"]))
+    .arguments(&[Argument::key().multiple()])
+    .handler(moves::copy_to_tag)
+    .events(Events::None),
 ];
 
 const fn step(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
     CommandSpec::new(id, name, arity, summary)
         .documented(Group::Internal, "0.1.0", "O(1)")
         .flags(INTERNAL.union(WRITE_FAST))
-}
-
-const fn tag_step(id: CommandId, name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
-    const KEYS: &[Argument] = &[Argument::key().multiple()];
-    CommandSpec::new(id, name, -3, summary)
-        .documented(Group::Internal, since, "O(N), N being the number of keys")
-        .flags(INTERNAL.union(Flags::WRITE))
-        .keys(KeySpec::every(1, &["RW", "update"]))
-        .arguments(KEYS)
-        .events(Events::None)
 }

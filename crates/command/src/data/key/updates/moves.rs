@@ -224,17 +224,6 @@ pub(crate) fn copy_to_tag(context: &mut UpdateContext<'_>) -> Result<(), Command
     Ok(())
 }
 
-/// RRETAG former-key key [former-key key ...]: the same, and deletes the former keys. It serves only beside nodes of 0.5.0.
-pub(crate) fn retag(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    copy_to_tag(context)?;
-    for (position, former) in context.current.iter().enumerate().step_by(2) {
-        if former.is_some() {
-            context.delete(position);
-        }
-    }
-    Ok(())
-}
-
 /// The events of RENAME and RENAMENX.
 pub(crate) fn rename_events(events: &mut EventList<'_, '_>) {
     add_events(events, "rename_from", "rename_to");

@@ -65,9 +65,6 @@ pub(in crate::coordinator::update) trait Host {
     /// Whether a replica that lacks a value of this size fetches it by itself.
     fn is_large_value(&self, bytes: usize) -> bool;
 
-    /// Whether every node knows references in place of values.
-    fn all_take_references(&self) -> bool;
-
     /// Whether these keys have more values on disk than could be loaded to settle a small transaction.
     fn has_many_cold_values(&self, keys: &mut dyn Iterator<Item = &[u8]>, now: UnixMs) -> bool;
 

@@ -41,9 +41,7 @@ pub(super) fn sources(proposal: &Proposal, context: &StepContext<'_>, needed: us
     };
     let mut sources: Vec<_> = proposal.keys.iter().filter_map(source).collect();
     let slots = proposal.keys.iter().filter(|key| !key.is_commit_record()).map(|key| key.slot);
-    if !sources.is_empty()
-        && (has_record() || !context.host.all_take_references() || !context.cluster.allows_references(slots))
-    {
+    if !sources.is_empty() && (has_record() || !context.cluster.allows_references(slots)) {
         sources.clear();
     }
     sources

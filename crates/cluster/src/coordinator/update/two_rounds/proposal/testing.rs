@@ -318,10 +318,6 @@ impl Host for TestNode {
         bytes >= ringkv_base::codec::LARGE_BULK_BYTES
     }
 
-    fn all_take_references(&self) -> bool {
-        true
-    }
-
     fn has_many_cold_values(&self, _: &mut dyn Iterator<Item = &[u8]>, _: UnixMs) -> bool {
         false
     }
