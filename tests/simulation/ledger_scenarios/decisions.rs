@@ -56,6 +56,32 @@ pub(super) async fn an_update_whose_proposer_dies_counts_once() {
     }
 }
 
+/// The origin is cut off just before the result comes. It may give up while the cut lasts, but not after it.
+#[tokio::test(start_paused = true)]
+async fn an_update_is_decided_when_the_quorum_of_its_origin_returns() {
+    for command in ["INCR k", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 k"#] {
+        let (cluster, [replicas @ .., origin]) = start::<4>(majorities(4, 3)).await;
+        let [proposer, others @ ..] = replicas;
+        // The proposer acknowledges the request before it has the result.
+        cluster.delay(proposer, &others, TIMEOUT_MS / 2);
+        let client = send(&cluster, origin, command).await;
+        cluster.sleep_ms(TIMEOUT_MS / 4).await;
+        cluster.delay(proposer, &others, 0);
+        for replica in replicas {
+            cluster.network.cut(index(origin), index(replica));
+        }
+        let is_cut_off = |_: &_| replicas.iter().all(|&replica| !cluster.is_linked(origin, replica));
+        cluster.wait_until("the origin is cut off", is_cut_off).await;
+        cluster.sleep_ms(TIMEOUT_MS / 10).await;
+
+        cluster.network.heal_all();
+        let healed_at = Instant::now();
+        assert_eq!(reply(client).await, ClientReply::value(":1"), "{command}");
+        assert!(healed_at.elapsed().as_millis() < (TIMEOUT_MS / 2).into(), "{command}");
+        assert_eq!(cluster.get(origin, "k").await, ClientReply::value("1"));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 pub(super) async fn an_attempt_that_another_update_has_missed_is_repeated() {
     let (cluster, [proposer, next, _, other, holder, origin]) = start(majorities(6, 5)).await;

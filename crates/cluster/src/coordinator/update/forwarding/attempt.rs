@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -39,7 +38,7 @@ const UPDATE_BYTES: usize = 256;
 
 /// How long an update waits for its proposer. Each kind also ends where the next one does.
 #[derive(Clone, Copy)]
-enum WaitUntil {
+enum WaitUntil<'k> {
     /// The proposer is silent.
     Silent,
     /// It says that the result may be lost. The parts of a large transaction can keep it too busy for anything else.
@@ -47,6 +46,8 @@ enum WaitUntil {
     Lost,
     /// No result can come any more. That is for an update that cannot be decided.
     Overdue,
+    /// The quorum of this key is back, so that the update can be decided, or no result can come any more.
+    Decidable(&'k [u8]),
 }
 
 /// How the wait for a proposer has ended.
@@ -65,6 +66,38 @@ struct Sent<'a> {
     /// If its proposer is another node: the position of that, its place in the message, and the entry for its result.
     peer: Option<(usize, usize, PendingForward<'a>)>,
     result: oneshot::Receiver<TimedResult>,
+}
+
+impl Sent<'_> {
+    /// The node that it was sent to.
+    fn proposer(&self, engine: &UpdateEngine, proposers: &[Proposer<'_>]) -> NodeNumber {
+        self.peer.as_ref().map_or(engine.replica.number, |(proposer, ..)| proposers[*proposer].node)
+    }
+}
+
+/// An update of which this node does not know whether it has taken effect.
+struct InDoubt<'a> {
+    sent: Sent<'a>,
+    id: RequestId,
+    /// What has come from its proposer. The update stays in doubt while that is nothing or [`UpdateResult::Unknown`].
+    result: Option<UpdateResult>,
+}
+
+impl InDoubt<'_> {
+    fn is_resolved(&self) -> bool {
+        !matches!(self.result, None | Some(UpdateResult::Unknown { .. }))
+    }
+
+    /// Waits for the result of its proposer, unless that has answered.
+    async fn await_proposer(&mut self, update: &Update, proposers: &mut [Proposer<'_>], until: WaitUntil<'_>) {
+        let (None, Some((proposer, place, pending))) = (&self.result, &self.sent.peer) else { return };
+        self.result = match proposers[*proposer].wait(update, (*place, pending.id), &mut self.sent.result, until).await
+        {
+            Answer::Result(result) => Some(result),
+            Answer::Rejection => Some(fenced(self.id.version.hlc())),
+            Answer::None => None,
+        };
+    }
 }
 
 /// Another node that proposes some of the updates. If it stops replying, that costs the time once for all of them.
@@ -106,12 +139,9 @@ pub(in crate::coordinator::update) async fn run(
         deadline.starved_since(&engine.replica).filter(|_| engine.coordinator.blocked_by_dead_nodes().is_none());
     let (sent, mut proposers) = send(engine, updates, targets, starved_since);
     let mut in_doubt = Vec::new();
-    let node_of = |sent: &Sent<'_>, proposers: &[Proposer<'_>]| {
-        sent.peer.as_ref().map_or(engine.replica.number, |(proposer, ..)| proposers[*proposer].node)
-    };
     for mut sent in sent {
         let update = &updates[sent.position];
-        let node = node_of(&sent, &proposers);
+        let node = sent.proposer(engine, &proposers);
         let result = match &sent.peer {
             None => {
                 let result = (&mut sent.result).await;
@@ -141,56 +171,85 @@ pub(in crate::coordinator::update) async fn run(
             note_answer(&engine.replica, sent.id, result);
         }
         match (sent.id, result) {
-            (Some(id), result @ (None | Some(UpdateResult::Unknown { .. }))) => in_doubt.push((sent, id, result)),
+            (Some(id), result @ (None | Some(UpdateResult::Unknown { .. }))) => {
+                in_doubt.push(InDoubt { sent, id, result });
+            }
             (_, result) => forwarding.answered(sent.position, node, conclude(engine, update, node, result)),
         }
     }
     if in_doubt.is_empty() {
         return;
     }
-    let doubts = in_doubt.iter().map(|(sent, id, _)| id.doubt(&updates[sent.position])).collect();
-    let decisions = tokio::select! {
-        biased;
-        decisions = recovery::decide(engine, doubts, deadline) => decisions,
-        () = take_late_results(&mut in_doubt, &proposers) => {
-            engine.replica.convergence.decided_requests.fetch_add(in_doubt.len() as u64, Ordering::Relaxed);
-            vec![Decision::Unknown; in_doubt.len()]
-        }
-    };
-    for (decision, (mut sent, id, result)) in decisions.into_iter().zip(in_doubt) {
-        let node = node_of(&sent, &proposers);
-        let may_be_killed = engine.replica.limits.kills() != kills && updates[sent.position].action.has_script();
-        let result = match (decision, result, &sent.peer) {
-            (_, Some(late), _) if !matches!(late, UpdateResult::Unknown { .. }) => Some(late),
-            (Decision::TookEffect(result), ..) => Some(result),
-            // The result that was lost may have said that it was killed.
-            (Decision::NoEffect, None, _) if may_be_killed => Some(refused_with(KILLED)),
-            (Decision::NoEffect, ..) => Some(fenced(id.version.hlc())),
-            (Decision::Unknown, None, Some((proposer, place, pending))) => {
-                let update = &updates[sent.position];
-                match proposers[*proposer]
-                    .wait(update, (*place, pending.id), &mut sent.result, WaitUntil::Overdue)
-                    .await
-                {
-                    Answer::Result(result) => Some(result),
-                    Answer::Rejection => Some(fenced(id.version.hlc())),
-                    Answer::None => None,
+    resolve(engine, updates, in_doubt.iter_mut().collect(), &mut proposers, kills, deadline).await;
+    for doubt in in_doubt {
+        recovery::count_doubt(&engine.replica, doubt.is_resolved());
+        let position = doubt.sent.position;
+        let node = doubt.sent.proposer(engine, &proposers);
+        forwarding.answered(position, node, conclude(engine, &updates[position], node, doubt.result));
+    }
+}
+
+/// Finds out what has become of updates in doubt, from a decision or from a late result.
+/// `kills` is the number of scripts that had been killed when they were sent.
+async fn resolve(
+    engine: &UpdateEngine,
+    updates: &[Update],
+    mut open: Vec<&mut InDoubt<'_>>,
+    proposers: &mut [Proposer<'_>],
+    kills: u64,
+    deadline: &mut Deadline,
+) {
+    let key_of = |doubt: &InDoubt<'_>| &updates[doubt.sent.position].keys[doubt.id.key];
+    loop {
+        let doubts = open.iter().map(|doubt| doubt.id.doubt(&updates[doubt.sent.position])).collect();
+        let decisions = tokio::select! {
+            biased;
+            decisions = recovery::try_to_decide(engine, doubts, deadline) => decisions,
+            () = take_late_results(&mut open, proposers) => return,
+        };
+
+        // Without a decision, only the proposer can still tell. But a cut may have lost its result, so an update that
+        // has lacked its quorum stops waiting as soon as that returns.
+        let mut without_quorum = Vec::new();
+        for (decision, doubt) in decisions.into_iter().zip(open) {
+            let update = &updates[doubt.sent.position];
+            let may_be_killed = engine.replica.limits.kills() != kills && update.action.has_script();
+            match decision {
+                _ if doubt.is_resolved() => {}
+                Some(Decision::TookEffect(result)) => doubt.result = Some(result),
+                // The result that was lost may have said that it was killed.
+                Some(Decision::NoEffect) if doubt.result.is_none() && may_be_killed => {
+                    doubt.result = Some(refused_with(KILLED));
+                }
+                Some(Decision::NoEffect) => doubt.result = Some(fenced(doubt.id.version.hlc())),
+                Some(Decision::Unknown) => doubt.await_proposer(update, proposers, WaitUntil::Overdue).await,
+                None => {
+                    let until = WaitUntil::Decidable(key_of(doubt));
+                    doubt.await_proposer(update, proposers, until).await;
+                    without_quorum.push(doubt);
                 }
             }
-            (Decision::Unknown, result, _) => result,
-        };
-        forwarding.answered(sent.position, node, conclude(engine, &updates[sent.position], node, result));
+        }
+
+        // The updates are decided again if a quorum has returned during any of these waits.
+        open = without_quorum;
+        open.retain(|doubt| !doubt.is_resolved());
+        let has_quorum = open.iter().any(|doubt| recovery::can_decide(&engine.replica, key_of(doubt)));
+        if !has_quorum || deadline.has_passed(&engine.coordinator, open.iter().map(|doubt| key_of(doubt))) {
+            return;
+        }
     }
 }
 
 /// Takes the results that arrive while their updates are being decided. Ends only if these leave none in doubt.
-async fn take_late_results(in_doubt: &mut [(Sent<'_>, RequestId, Option<UpdateResult>)], proposers: &[Proposer<'_>]) {
-    for (sent, _, result) in in_doubt {
-        if let (None, Some((proposer, ..))) = (&result, &sent.peer) {
+async fn take_late_results(open: &mut [&mut InDoubt<'_>], proposers: &[Proposer<'_>]) {
+    for doubt in open {
+        if let (None, Some((proposer, ..))) = (&doubt.result, &doubt.sent.peer) {
             let Proposer { engine, node, .. } = proposers[*proposer];
-            *result = Some((&mut sent.result).await.map_or_else(|_| engine.unknown_outcome(node), |(late, _)| late));
+            let late = (&mut doubt.sent.result).await;
+            doubt.result = Some(late.map_or_else(|_| engine.unknown_outcome(node), |(late, _)| late));
         }
-        if matches!(result, Some(UpdateResult::Unknown { .. })) {
+        if !doubt.is_resolved() {
             return std::future::pending().await;
         }
     }
@@ -374,7 +433,7 @@ impl<'a> Proposer<'a> {
         update: &Update,
         (place, number): (usize, u64),
         result: &mut oneshot::Receiver<TimedResult>,
-        until: WaitUntil,
+        until: WaitUntil<'_>,
     ) -> Answer {
         let silence = self.engine.coordinator.silence();
         loop {
@@ -408,7 +467,7 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    fn is_given_up(&mut self, number: u64, until: WaitUntil) -> bool {
+    fn is_given_up(&mut self, number: u64, until: WaitUntil<'_>) -> bool {
         let UpdateEngine { coordinator, replica, .. } = self.engine;
         let request_timeout = replica.config.request_timeout();
         let now = Instant::now();
@@ -434,6 +493,7 @@ impl<'a> Proposer<'a> {
             }
             WaitUntil::Lost => is_gone || may_be_lost,
             WaitUntil::Overdue => is_gone,
+            WaitUntil::Decidable(key) => is_gone || recovery::can_decide(replica, key),
         }
     }
 

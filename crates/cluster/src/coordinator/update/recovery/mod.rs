@@ -31,6 +31,7 @@ use crate::coordinator::deadline::Deadline;
 use crate::coordinator::writes::deferral::pause;
 use crate::coordinator::writes::unfinished::{UnfinishedWrite, WriteFinisher};
 use crate::coordinator::{Outcome, QuorumError, ReplacedRecord};
+use crate::replica::Replica;
 use decision::Decision;
 
 /// The pauses between the repetitions begin with this one of those of a deferred ack, which is a millisecond by default.
@@ -152,38 +153,49 @@ fn may_repeat(engine: &UpdateEngine, update: &Update, result: &UpdateResult) -> 
     may_succeed && engine.replica.reaches_quorums(update.keys.iter().map(|key| &key[..]))
 }
 
-/// Decides requests, each of which comes with its first key.
-pub(super) fn decide<'a>(
+/// Whether a request in doubt that has this first key can be decided now.
+pub(super) fn can_decide(replica: &Replica, key: &[u8]) -> bool {
+    replica.decides_doubts() && replica.reaches_quorums([key].into_iter()) && !is_on(Mutation::DoubtIsNotDecided)
+}
+
+/// Decides requests, each of which comes with its first key. A request whose key has no quorum gets no decision.
+pub(super) fn try_to_decide<'a>(
     engine: &'a UpdateEngine,
     doubts: Vec<(Bytes, Doubt)>,
     deadline: &'a mut Deadline,
-) -> BoxedFuture<'a, Vec<Decision>> {
+) -> BoxedFuture<'a, Vec<Option<Decision>>> {
     deadline.set();
     task::boxed(async move {
         let replica = &engine.replica;
-        let mut decisions = vec![Decision::Unknown; doubts.len()];
-        let is_decidable = |(_, (key, _)): &(usize, (Bytes, Doubt))| {
-            replica.decides_doubts()
-                && replica.reaches_quorums([&key[..]].into_iter())
-                && !is_on(Mutation::DoubtIsNotDecided)
-        };
-        let decidable = doubts.into_iter().enumerate().filter(is_decidable);
+        let mut decisions = vec![None; doubts.len()];
+        let decidable = doubts.into_iter().enumerate().filter(|(_, (key, _))| can_decide(replica, key));
         let (positions, updates): (Vec<_>, Vec<_>) =
             decidable.map(|(position, (key, doubt))| (position, Update::decision(key, doubt))).unzip();
-        for (position, result) in
-            positions.into_iter().zip(forward_until_done(engine, &updates, Vec::new(), deadline).await)
-        {
-            decisions[position] = Decision::of(&result);
-        }
-        for decision in &decisions {
-            let counter = match decision {
-                Decision::Unknown => &replica.convergence.undecided_requests,
-                Decision::TookEffect(_) | Decision::NoEffect => &replica.convergence.decided_requests,
-            };
-            counter.fetch_add(1, Ordering::Relaxed);
+        let results = forward_until_done(engine, &updates, Vec::new(), deadline).await;
+        for ((position, update), result) in positions.into_iter().zip(&updates).zip(results) {
+            if result.is_done() || can_decide(replica, &update.keys[0]) {
+                decisions[position] = Some(Decision::of(&result));
+            }
         }
         decisions
     })
+}
+
+/// Decides requests that have nothing else to wait for, so that they stay unknown if their keys have no quorum.
+async fn decide(engine: &UpdateEngine, doubts: Vec<(Bytes, Doubt)>, deadline: &mut Deadline) -> Vec<Decision> {
+    let decisions = try_to_decide(engine, doubts, deadline).await;
+    let decisions: Vec<_> = decisions.into_iter().map(|decision| decision.unwrap_or(Decision::Unknown)).collect();
+    for decision in &decisions {
+        count_doubt(&engine.replica, *decision != Decision::Unknown);
+    }
+    decisions
+}
+
+/// Counts a request that has been in doubt, by whether its outcome is known in the end.
+pub(super) fn count_doubt(replica: &Replica, is_known: bool) {
+    let convergence = &replica.convergence;
+    let counter = if is_known { &convergence.decided_requests } else { &convergence.undecided_requests };
+    counter.fetch_add(1, Ordering::Relaxed);
 }
 
 impl WriteFinisher for UpdateEngine {
