@@ -115,14 +115,14 @@ fn numbers_last_for_32768_members() {
 }
 
 #[test]
-fn an_earlier_release_finds_no_settings_in_a_state_that_it_would_misread() {
+fn a_state_is_read_with_its_settings_under_any_name_that_was_ever_stored() {
     let state = ClusterState::initial(&config(1));
-    for (name, is_readable) in
-        [("virtual_nodes", true), ("hint_ttl_ms", false), ("zone.n0", false), ("secret", false), ("move_rate", false)]
-    {
+    for name in ["virtual_nodes", "hint_ttl_ms", "zone.n0", "secret", "move_rate"] {
         let next = state.after(&set(name, 2000), ChangeOptions::default(), None).unwrap().unwrap();
-        let json = serde_json::to_value(&next).unwrap();
-        assert_eq!(json.get("settings").is_some(), is_readable, "{name}");
-        assert_eq!(serde_json::from_value::<ClusterState>(json).unwrap(), next);
+        let json = serde_json::to_string(&next).unwrap();
+        for field in ["settings", "extended_settings", "tagged_settings"] {
+            let stored = json.replacen(r#""settings":"#, &format!(r#""{field}":"#), 1);
+            assert_eq!(serde_json::from_str::<ClusterState>(&stored).unwrap(), next, "{name} in {field}");
+        }
     }
 }

@@ -145,16 +145,6 @@ impl Settings {
         }
     }
 
-    /// Whether it says more than N, W, R and the number of positions.
-    pub(super) fn is_extended(&self) -> bool {
-        let Self { full_quorum, zones, overrides, times, secret_epoch, .. } = self;
-        !(full_quorum.is_none()
-            && zones.is_empty()
-            && overrides.is_empty()
-            && times.is_empty()
-            && secret_epoch.is_none())
-    }
-
     /// Checks the settings for the nodes with these names, which keep slots.
     pub(super) fn check(&self, nodes: &[&str]) -> Result<(), String> {
         let (replicas, count) = (self.replication_factor, nodes.len());

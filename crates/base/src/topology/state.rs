@@ -4,8 +4,7 @@
 
 use std::sync::OnceLock;
 
-use serde::ser::SerializeMap;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::sealed_secret::SealedSecret;
 use super::settings::Settings;
@@ -15,7 +14,7 @@ use crate::hash_tags::{HashTags, Tagging};
 use crate::ring::{Layout, NodeId, NodeNumber, RingNode, cached_ring};
 
 /// The cluster in one epoch.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterState {
     /// 0 for what cluster.toml says; one more with each decision, and many more with a recovery.
     pub epoch: u64,
@@ -27,69 +26,23 @@ pub struct ClusterState {
     pub next_number: u16,
     /// Sorted by number.
     pub members: Vec<MemberState>,
-    /// The settings in force.
+    /// The settings in force. Stored states may have them under either alias.
     #[serde(alias = "extended_settings", alias = "tagged_settings")]
     pub settings: Settings,
+    /// The rules for hash tags before their last change, until all keys have moved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_tags: Option<HashTags>,
     /// The change that is under way.
     pub change: Option<Change>,
     /// The `move_rate` that outranks that of cluster.toml. It needs no switch.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub move_rate: Option<u64>,
     /// The last members that were told to leave, so that a repeated request can be told from a mistyped one.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) leavers: Vec<String>,
     /// Whether the last request has cancelled a change.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_cancelled: bool,
-    /// The rules for hash tags before their last change, until all keys have moved.
-    pub former_tags: Option<HashTags>,
-}
-
-impl Serialize for ClusterState {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self {
-            epoch,
-            switched_at,
-            clock,
-            next_number,
-            members,
-            settings,
-            change,
-            move_rate,
-            leavers,
-            was_cancelled,
-            former_tags,
-        } = self;
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("epoch", epoch)?;
-        map.serialize_entry("switched_at", switched_at)?;
-        map.serialize_entry("clock", clock)?;
-        map.serialize_entry("next_number", next_number)?;
-        map.serialize_entry("members", members)?;
-        // An earlier release would pass over the fields that it does not know, and place keys elsewhere. It refuses these names.
-        let has_tags = !settings.hash_tags.is_empty() || self.next_settings().tag_changes.is_some();
-        let name = if has_tags {
-            "tagged_settings"
-        } else if self.is_extended() {
-            "extended_settings"
-        } else {
-            "settings"
-        };
-        map.serialize_entry(name, settings)?;
-        if former_tags.is_some() {
-            map.serialize_entry("former_tags", former_tags)?;
-        }
-        map.serialize_entry("change", change)?;
-        if move_rate.is_some() {
-            map.serialize_entry("move_rate", move_rate)?;
-        }
-        if !leavers.is_empty() {
-            map.serialize_entry("leavers", leavers)?;
-        }
-        if *was_cancelled {
-            map.serialize_entry("was_cancelled", was_cancelled)?;
-        }
-        map.end()
-    }
 }
 
 /// One member.
@@ -211,17 +164,6 @@ impl ClusterState {
         let names = |role| self.with_role(role).map(|member| member.name.as_str()).collect::<Vec<_>>();
         self.settings.check(&names(Role::keeps_slots))?;
         self.next_settings().check(&names(Role::stays))
-    }
-
-    /// Whether it has anything that the first release with changes of members does not know and must not pass over.
-    #[must_use]
-    pub(crate) fn is_extended(&self) -> bool {
-        let is_extended =
-            |change: &Change| change.settings.is_extended() || change.is_forced || !change.dead.is_empty();
-        self.settings.is_extended()
-            || self.change.as_ref().is_some_and(is_extended)
-            || self.move_rate.is_some()
-            || self.members.iter().any(|member| member.drain_seconds.is_some())
     }
 
     /// The epoch since which the change has had its aim.
