@@ -82,12 +82,6 @@ impl MarkerSet {
         !self.databases.is_empty()
     }
 
-    /// Whether an [extended](Database::is_extended) database has a marker.
-    #[must_use]
-    pub fn has_extended_databases(&self) -> bool {
-        self.databases.iter().any(|(database, _)| database.is_extended())
-    }
-
     /// The largest version of all markers.
     #[must_use]
     pub fn newest(&self) -> Version {
@@ -172,12 +166,6 @@ impl FlushMarkers {
     pub fn advance(&mut self, marker: FlushMarker, is_committed: bool) -> bool {
         let is_new = self.started.insert(marker);
         is_committed && self.committed.insert(marker) || is_new
-    }
-
-    /// Whether an [extended](Database::is_extended) database has a marker.
-    #[must_use]
-    pub fn has_extended_databases(&self) -> bool {
-        self.started.has_extended_databases() || self.committed.has_extended_databases()
     }
 
     /// Reads both sets from their texts.

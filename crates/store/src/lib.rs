@@ -51,10 +51,10 @@ pub(crate) use changes::awaited_keys::AwaitedKeys;
 pub use changes::capture::{
     BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, LOG_BYTES_MAX, Position, PrefixMap, Prefixes,
 };
-pub use changes::entry::{Body, DiskFormat, Entry, ValueHead};
+pub use changes::entry::{Body, Entry, ValueHead};
 pub use changes::entry_buffer::{EntryBuffer, Pieces};
 pub use changes::feed::Feed;
-pub use changes::journal::{Changes, Journal, NotTaken};
+pub use changes::journal::{Changes, Journal};
 pub use changes::replay::{Replay, SnapshotCursor};
 pub use changes::watched_keys::watch_hash;
 pub use cold::ColdValues;

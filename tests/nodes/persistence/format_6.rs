@@ -1,22 +1,12 @@
-//! JSON documents, in real processes: what format 6 adds. A directory has that format only once it holds one.
+//! JSON documents, in real processes: what format 6 adds.
 
 use std::fs;
-use std::path::Path;
 
-use super::processes::{ask, files, restart, shut_down, with_directory};
+use super::processes::{ask, copy_sample, restart, run, with_directory};
 use crate::harness::{Cluster, RawClient, Reply, ringkv_command};
 
-/// The file by which release 0.3.0 refuses the directory.
-const MARKER: &str = "node-1/part-00000000-00000-00000";
 /// What was sent to a single node to make `format-6/node-1`. Neither ever changes.
 const SAMPLE_COMMANDS: &str = include_str!("format-6/commands.txt");
-
-fn run(client: &mut RawClient, lines: &str) {
-    for line in lines.lines() {
-        let reply = ask(client, line);
-        assert!(!reply.is_error(""), "{line}: {reply:?}");
-    }
-}
 
 fn assert_filled(mut client: RawClient) {
     for (path, expected) in [
@@ -58,30 +48,8 @@ fn documents_outlast_a_restart_of_five_nodes_and_travel_with_an_export() {
 }
 
 #[test]
-fn a_directory_gets_format_6_with_its_first_document() {
-    let (directory, layout) = with_directory(1, "appendfsync = 'always'");
-    let marker = directory.path().join(MARKER);
-    let mut cluster = Cluster::start(&layout);
-    let mut client = cluster.node(0).client();
-    run(&mut client, "SET k v\nJSON.GET document\nJSON.DEL document\nSAVE");
-    assert!(!marker.exists());
-    run(&mut client, "JSON.SET document $ {}");
-    assert!(String::from_utf8_lossy(&fs::read(&marker).unwrap()).contains("\nformat 6\n"));
-
-    shut_down(&mut cluster, "SHUTDOWN");
-    fs::remove_file(&marker).unwrap();
-    restart(&mut cluster);
-    run(&mut cluster.node(0).client(), "FLUSHALL\nSAVE");
-    assert!(marker.exists(), "it is written again, and never removed");
-}
-
-#[test]
 fn the_sample_of_format_6_is_loaded_whole() {
     let (directory, layout) = with_directory(1, "");
-    let copy = directory.path().join("node-1");
-    fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/format-6/node-1")) {
-        fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
-    }
+    copy_sample("format-6/node-1", directory.path());
     assert_filled(Cluster::start(&layout).node(0).client());
 }

@@ -1,19 +1,12 @@
 //! A directory with rules for hash tags. `hash-tags/commands.txt` has made the sample, and neither ever changes.
 
-use std::fs;
-use std::path::Path;
-
-use super::processes::{ask, files, with_directory};
+use super::processes::{ask, copy_sample, with_directory};
 use crate::harness::{Cluster, Layout, Reply};
 
 #[test]
 fn the_sample_with_rules_is_loaded_whole() {
     let (directory, layout) = with_directory(1, "");
-    let copy = directory.path().join("node-1");
-    fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/hash-tags/node-1")) {
-        fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
-    }
+    copy_sample("hash-tags/node-1", directory.path());
     let cluster = Cluster::start(&Layout { request_timeout_ms: 1_000, ..layout });
     let mut client = cluster.node(0).client();
     for (line, reply) in [

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, TIMEOUT, command, ringkv_binary, wait_until};
 
 /// What was sent to the first of two nodes to make `format-1/node-1`. Neither ever changes.
-const SAMPLE_COMMANDS: &str = include_str!("format-1/commands.txt");
+pub(super) const SAMPLE_COMMANDS: &str = include_str!("format-1/commands.txt");
 
 pub(super) fn with_directory(nodes: usize, settings: &str) -> (TempDir, Layout) {
     let directory = tempfile::tempdir().unwrap();
@@ -43,7 +43,7 @@ pub(super) fn shut_down(cluster: &mut Cluster, line: &str) {
 }
 
 /// Everything in the first two databases, in a fixed order.
-fn contents(mut client: RawClient) -> Vec<String> {
+pub(super) fn contents(mut client: RawClient) -> Vec<String> {
     let mut lines = vec![format!("{:?}", ask(&mut client, "XPENDING large-stream group"))];
     for database in 0..2 {
         ask(&mut client, &format!("SELECT {database}"));
@@ -70,15 +70,34 @@ pub(super) fn files(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
+pub(super) fn sample_path(sample: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence").join(sample)
+}
+
+/// Copies a sample of a node's directory into `parent`, under the same name.
+pub(super) fn copy_sample(sample: &str, parent: &Path) {
+    let sample = sample_path(sample);
+    let copy = parent.join(sample.file_name().unwrap());
+    fs::create_dir(&copy).unwrap();
+    for file in files(&sample) {
+        fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
+    }
+}
+
+/// Sends each line as a command, which must not fail.
+pub(super) fn run(client: &mut RawClient, lines: &str) {
+    for line in lines.lines() {
+        let reply = ask(client, line);
+        assert!(!reply.is_error(""), "{line}: {reply:?}");
+    }
+}
+
 #[test]
 fn all_types_survive_a_restart_and_the_sample_of_format_1_holds_the_same() {
     let (_directory, layout) = with_directory(1, "");
     let mut cluster = Cluster::start(&layout);
     let mut client = cluster.node(0).client();
-    for line in SAMPLE_COMMANDS.lines() {
-        let reply = ask(&mut client, line);
-        assert!(!reply.is_error(""), "{line}: {reply:?}");
-    }
+    run(&mut client, SAMPLE_COMMANDS);
     let expected = contents(client);
     shut_down(&mut cluster, "SHUTDOWN");
     restart(&mut cluster);
@@ -86,11 +105,7 @@ fn all_types_survive_a_restart_and_the_sample_of_format_1_holds_the_same() {
 
     // Without anti-entropy the tombstones of the files stay to be counted.
     let (directory, layout) = with_directory(2, "anti_entropy_interval_ms = 0");
-    let copy = directory.path().join("node-1");
-    fs::create_dir(&copy).unwrap();
-    for file in files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("nodes/persistence/format-1/node-1")) {
-        fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
-    }
+    copy_sample("format-1/node-1", directory.path());
     let cluster = Cluster::start(&layout);
     assert_eq!(cluster.node(0).info("disk_damage_found").unwrap(), "0");
     assert_eq!(cluster.node(0).info("tombstones").unwrap(), "2");

@@ -1,6 +1,5 @@
-//! Hashes with expiring fields on disk: what format 4 adds. A directory has that format only once it holds such a hash.
+//! Hashes with expiring fields on disk: what format 4 adds.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -9,17 +8,8 @@ use ringkv::disk::SimulatedDirectory;
 
 use crate::support::cluster::{ClientReply, Setup, TestCluster};
 
-/// The file by which earlier releases refuse the directory.
-const MARKER: &str = "log-00000000";
-
 fn setup() -> Setup {
     Setup { disks: Some(AppendFsync::Always), ..Setup::new(1, (1, 1, 1)) }
-}
-
-/// The format that the header of each file states.
-fn formats(cluster: &TestCluster) -> BTreeMap<String, char> {
-    let format = |bytes: &[u8]| String::from_utf8_lossy(bytes).split_once("\nformat ")?.1.chars().next();
-    cluster.directory(0).files().into_iter().filter_map(|(name, bytes)| Some((name, format(&bytes)?))).collect()
 }
 
 async fn write_snapshot(cluster: &TestCluster) {
@@ -59,60 +49,6 @@ async fn the_expiries_of_fields_survive_a_power_cut() {
     cluster.cut_power(0, 1);
     cluster.start(0);
     assert_filled(&cluster).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_directory_keeps_format_3_until_a_field_expires_and_format_4_from_then_on() {
-    let cluster = setup().start().await;
-    cluster.call(0, "HSET h a 1").await;
-    write_snapshot(&cluster).await;
-    assert_eq!(formats(&cluster).into_values().collect::<String>(), "33");
-
-    cluster.call(0, "HEXPIRE h 100 FIELDS 1 a").await;
-    assert_eq!(formats(&cluster).get(MARKER), Some(&'4'));
-    cluster.delete(0, "h").await;
-    cluster.stop(0);
-    cluster.start(0);
-    write_snapshot(&cluster).await;
-    assert_eq!(formats(&cluster).into_values().collect::<String>(), "444");
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_expiry_of_a_field_is_on_disk_without_the_marker_wherever_the_disk_fails() {
-    let mut outcomes = Vec::new();
-    for changes in 0..12 {
-        let cluster = setup().start().await;
-        cluster.directory(0).fail_after(Some(changes));
-        tokio::select! {
-            _ = cluster.call(0, "HSETEX h EX 100 FIELDS 1 a 1") => {}
-            () = cluster.sleep_ms(1000) => {}
-        }
-        cluster.cut_power(0, changes as u64);
-        cluster.directory(0).fail_after(None);
-        let is_marked = formats(&cluster).contains_key(MARKER);
-        cluster.start(0);
-        let has_hash = cluster.call(0, "HLEN h").await == ClientReply::value(":1");
-        assert!(is_marked || !has_hash, "after {changes} changes");
-        outcomes.push(has_hash);
-    }
-    assert!(outcomes.contains(&false) && outcomes.contains(&true), "{outcomes:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_damaged_marker_is_written_again() {
-    let cluster = setup().start().await;
-    fill(&cluster).await;
-    for place in [|_| 0, |length| length / 2, |length: usize| length - 1] {
-        cluster.stop(0);
-        let mut files = cluster.directory(0).files();
-        let mut damaged = files[MARKER].clone();
-        damaged[place(files[MARKER].len())] ^= 1;
-        files.insert(MARKER.to_owned(), damaged.clone());
-        cluster.set_directory(0, Some(SimulatedDirectory::with_files(files)));
-        cluster.start(0);
-        assert_filled(&cluster).await;
-        assert!(cluster.directory(0).files()[MARKER] != damaged && formats(&cluster)[MARKER] == '4');
-    }
 }
 
 /// The sample was made by [`fill`], and never changes.

@@ -4,29 +4,17 @@
 //! ignored.
 
 use std::fmt::{self, Write as _};
-use std::ops::RangeInclusive;
 
 use ringkv_base::config::ClusterConfig;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::{ClusterId, Topology};
 use ringkv_base::version::Incarnation;
-use ringkv_store::DiskFormat;
 
 use super::OpenError;
 
-/// The formats that this release reads. Each only adds to the one before: 2 has snapshots in parts, 3 has flush markers of
-/// databases, and the later ones are those of [`DiskFormat`].
-const FORMATS: RangeInclusive<u8> = 1..=DiskFormat::Documents as u8;
-/// A directory gets one of these formats only with the first entry that needs it, so that earlier releases can load it until then.
-///
-/// Each has a *marker*: a file that holds only a header. Files that were begun in an earlier format may get such entries once it
-/// is on disk. Earlier releases take it for a file with data, read its header, and refuse the directory. It is never removed.
-pub(super) const FORMAT_MARKERS: [(DiskFormat, FileName); 3] = [
-    (DiskFormat::FieldExpiries, FileName::Log(0)),
-    (DiskFormat::ExtendedDatabases, FileName::Snapshot(0)),
-    (DiskFormat::Documents, FileName::Part { number: 0, first: 0, end: 0 }),
-];
+/// The format that this release writes. Each format only adds to the one before, so the same code reads them all.
+const FORMAT: u8 = 6;
 /// Ends the name of a file that is not complete yet.
 pub(super) const TEMPORARY: &str = ".tmp";
 
@@ -45,15 +33,15 @@ pub(super) enum FileName {
 }
 
 impl FileName {
-    /// The name of a file with data, which the [`FORMAT_MARKERS`] are not.
+    /// The name of a file with data. Their numbers begin at 1: a directory may have files with the number 0, which only
+    /// state a format.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let mut numbers = name.split('-').skip(1);
-        let number = numbers.next()?.parse().ok().filter(|&number| i64::try_from(number).is_ok())?;
+        let number = numbers.next()?.parse().ok().filter(|&number| number > 0 && i64::try_from(number).is_ok())?;
         let mut slot = || numbers.next().and_then(|slot| slot.parse().ok()).unwrap_or_default();
         let part = Self::Part { number, first: slot(), end: slot() };
         let names = [Self::Snapshot(number), part, Self::Log(number)];
-        let is_marker = |name| FORMAT_MARKERS.iter().any(|&(_, marker)| marker == name);
-        names.into_iter().find(|&known| !is_marker(known) && known.to_string() == name)
+        names.into_iter().find(|known| known.to_string() == name)
     }
 
     pub(super) fn number(self) -> u64 {
@@ -107,7 +95,7 @@ impl Identity {
             .enumerate()
             .map(|(number, node)| format!("{number}={}{}", node.id, zone(&node.id)))
             .collect();
-        // Earlier releases would pass over a field of its own.
+        // The rules decide which keys a node keeps, so a file whose header names no rules must not match.
         let rules = (!config.hash_tags.is_empty()).then(|| format!(" with [hash_tags] {}", config.hash_tags));
         let fields = [
             ("cluster", config.name.clone()),
@@ -144,11 +132,10 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn encode(self, format: DiskFormat, identity: &Identity) -> Vec<u8> {
-        let format = format as u8;
+    pub(super) fn encode(self, identity: &Identity) -> Vec<u8> {
         let (release, incarnation) = (env!("CARGO_PKG_VERSION"), self.incarnation.get());
         let first_slot = (self.first_slot > 0).then(|| ("first_slot", self.first_slot.to_string()));
-        let mut text = format!("\nformat {format}\nwriter ringkv {release}\nincarnation {incarnation}\n");
+        let mut text = format!("\nformat {FORMAT}\nwriter ringkv {release}\nincarnation {incarnation}\n");
         let previous = self.previous.map(|LogEnd { number, bytes }| ("previous", format!("{number} {bytes}")));
         let origin = match self.origin {
             Origin::Cluster(id) => ("cluster_id", id.to_string()),
@@ -166,7 +153,8 @@ impl Header {
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         let shown = |name| field(name).unwrap_or("?").to_owned();
         let unknown = || OpenError::Format { file: file.to_string(), format: shown("format"), writer: shown("writer") };
-        if !field("format").and_then(|format| format.parse().ok()).is_some_and(|format| FORMATS.contains(&format)) {
+        if !field("format").and_then(|format| format.parse().ok()).is_some_and(|format| (1..=FORMAT).contains(&format))
+        {
             return Err(unknown());
         }
         let first_slot = field("first_slot").map_or(Ok(0), str::parse).map_err(|_| unknown())?;

@@ -15,11 +15,11 @@ use ringkv_base::util::sort;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::value::freeing_at_once;
 use ringkv_base::version::{Incarnation, LogPosition, Version};
-use ringkv_store::{ColdFile, DiskFormat, Entry, LocalKvStore, Replay};
+use ringkv_store::{ColdFile, Entry, LocalKvStore, Replay};
 
 use super::block::{Block, BlockReader};
 use super::entry_reader::{Item, ReadError, read_entries};
-use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin};
+use super::header::{FileName, Header, Identity, LogEnd, Origin};
 use super::spill::LoadLimit;
 use super::{Directory, OpenError};
 
@@ -37,10 +37,6 @@ pub struct Loaded {
     pub(crate) positions: VecMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
     pub damage: Vec<String>,
-    /// The latest format that has a marker, damaged or not.
-    pub(super) format: DiskFormat,
-    /// The markers that are not damaged.
-    pub(super) markers: Vec<FileName>,
     /// The files that were loaded.
     pub(super) files: Vec<FileName>,
     pub(super) end: LogEnd,
@@ -76,21 +72,12 @@ pub(super) fn load<'a>(
     limit: Option<LoadLimit<'a>>,
     now: UnixMs,
 ) -> Result<Loaded, OpenError> {
-    let listed = directory.list()?;
-    let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
+    let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
     sort::ascending(&mut names);
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
     let mut loader =
         Loader { directory, identity, store, replay, limit, loaded, has_gap: false, stated_log_bytes: None };
-    for (format, marker) in FORMAT_MARKERS.into_iter().filter(|(_, marker)| listed.contains(&marker.to_string())) {
-        loader.loaded.format = format;
-        if loader.open(marker)?.block_at(0).is_some() {
-            loader.loaded.markers.push(marker);
-        } else {
-            tracing::error!("{marker} is damaged; it holds no data, and is written again");
-        }
-    }
 
     let snapshot = names.iter().copied().rfind(|name| matches!(name, FileName::Snapshot(_)));
     let first = snapshot.map_or(0, FileName::number);

@@ -6,7 +6,7 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ringkv_store::{Changes, DiskFormat, EntryBuffer, NotTaken};
+use ringkv_store::{Changes, EntryBuffer};
 
 use super::Disk;
 use super::block::{BlockWriter, HEAD_BYTES};
@@ -28,8 +28,6 @@ pub(super) struct Log {
     pub(super) is_shared: bool,
     /// What one of them has met, until the writer takes it.
     pub(super) error: Option<io::Error>,
-    /// The format of the directory.
-    pub(super) format: DiskFormat,
     /// Whether no block has been written since the last sync.
     pub(super) needs_seal: bool,
     /// How much longer than their size the latest blocks take to load, until the writer takes it.
@@ -42,13 +40,13 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Moves the journal to the payload. Returns the sequence number of its last change.
-    pub(super) fn take_changes(&mut self, disk: &Disk) -> Result<u64, NotTaken> {
+    /// Moves the journal to the payload. Returns the sequence number of its last change, unless it has dropped some.
+    pub(super) fn take_changes(&mut self, disk: &Disk) -> Option<u64> {
         self.recent_bytes = self.recent_bytes.max(disk.backlog_bytes()).min(SPARE_BYTES_MAX);
-        let last = disk.journal.take(&mut self.changes, self.format)?;
+        let last = disk.journal.take(&mut self.changes)?;
         let spare_bytes = self.spare_bytes();
         self.delta_cost += self.changes.drain_into(&mut self.payload, spare_bytes) as u64;
-        Ok(last)
+        Some(last)
     }
 
     /// Hands the payload to the operating system, and releases the replies that rest on changes up to `last`.
@@ -106,10 +104,10 @@ impl Disk {
     fn append_to(&self, log: &mut Log) {
         if log.is_shared && self.has_log_room() {
             let append = AssertUnwindSafe(|| log.take_changes(self).map(|last| log.append(last, self)));
-            match catch_unwind(append).unwrap_or_else(|_| Ok(Err(io::Error::other("a panic, which is a bug")))) {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => (log.error, log.is_shared) = (Some(error), false),
-                Err(NotTaken::Dropped | NotTaken::Needs(_)) => {}
+            match catch_unwind(append).unwrap_or_else(|_| Some(Err(io::Error::other("a panic, which is a bug")))) {
+                Some(Ok(())) => return,
+                Some(Err(error)) => (log.error, log.is_shared) = (Some(error), false),
+                None => {}
             }
         }
         self.wake_writer();

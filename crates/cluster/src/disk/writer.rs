@@ -15,11 +15,11 @@ use ringkv_base::config::DiskConfig;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Incarnation, LogPosition};
-use ringkv_store::{DiskFormat, Entry, LocalKvStore, NotTaken};
+use ringkv_store::{Entry, LocalKvStore};
 use tokio::time::Instant;
 
 use super::block::BlockWriter;
-use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin, TEMPORARY};
+use super::header::{FileName, Header, Identity, LogEnd, Origin, TEMPORARY};
 use super::log::Log;
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
@@ -52,8 +52,6 @@ pub struct Writer {
     pub(super) disk: Arc<Disk>,
     pub(super) directory: Box<dyn Directory>,
     identity: Identity,
-    /// The format of the directory, which new files state.
-    format: DiskFormat,
     /// Whether the log would be loaded. One that continues none is not, until its snapshot is complete.
     pub(super) is_logging: bool,
     last_number: u64,
@@ -95,10 +93,7 @@ impl Writer {
             tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
         }
         store.set_journal(Arc::clone(&disk.journal));
-        let is_marked = |(_, marker): &(DiskFormat, FileName)| disk.loaded.markers.contains(marker);
-        let marked = FORMAT_MARKERS.into_iter().take_while(is_marked).last();
         Ok(Self {
-            format: marked.map_or(DiskFormat::Basic, |(format, _)| format),
             is_logging: false,
             last_number: disk.loaded.last_number,
             logged_origin: None,
@@ -142,8 +137,6 @@ impl Writer {
             self.directory.open(&name)?.sync()?;
         }
         self.directory.sync()?;
-        // Markers are missing if somebody has copied the other files alone.
-        self.raise_format(disk.loaded.format.max(format_of(node.store)), node)?;
         if disk.loaded.damage.is_empty() {
             self.remove_files(|name| !disk.loaded.files.contains(&name))?;
         }
@@ -221,14 +214,8 @@ impl Writer {
             return Ok(None);
         }
         log.check()?;
-        self.written = loop {
-            log.format = self.format;
-            match log.take_changes(&disk) {
-                Ok(last) => break last,
-                Err(NotTaken::Needs(format)) => self.raise_format(format, node)?,
-                Err(NotTaken::Dropped) => return Err(io::Error::other("the disk is too slow for the writes")),
-            }
-        };
+        self.written =
+            log.take_changes(&disk).ok_or_else(|| io::Error::other("the disk is too slow for the writes"))?;
         self.snapshots.delta_cost += std::mem::take(&mut log.delta_cost);
         let position = LogPosition { incarnation: node.incarnation, sequence: self.written };
         // Files that say that this process has counted, but not in which cluster, would pass for those of a separate node.
@@ -257,20 +244,6 @@ impl Writer {
         file.sync()?;
         if let Some(log) = &mut self.disk.log.lock().file {
             log.synced_bytes = file.synced_bytes;
-        }
-        Ok(())
-    }
-
-    /// Makes earlier releases refuse the directory, before it gets the first entry of the format `needed`. That also covers a
-    /// snapshot, whose files get their names only after the log was written.
-    fn raise_format(&mut self, needed: DiskFormat, node: &NodeState<'_>) -> io::Result<()> {
-        for (format, name) in FORMAT_MARKERS {
-            if self.format < format && format <= needed {
-                let mut marker = self.create_in_format(format, name, node.header())?;
-                self.complete(name, &mut marker)?;
-                self.format = format;
-                tracing::info!(reason = ?needed, "the directory has format {} now, which earlier releases refuse", format as u8);
-            }
         }
         Ok(())
     }
@@ -362,12 +335,8 @@ impl Writer {
 
     /// Creates a file under its temporary name.
     pub(super) fn create(&self, name: FileName, header: Header) -> io::Result<BlockWriter> {
-        self.create_in_format(self.format, name, header)
-    }
-
-    fn create_in_format(&self, format: DiskFormat, name: FileName, header: Header) -> io::Result<BlockWriter> {
         let mut file = BlockWriter::new(self.directory.create(&name.temporary())?, name.number());
-        file.append(&header.encode(format, &self.identity))?;
+        file.append(&header.encode(&self.identity))?;
         Ok(file)
     }
 
@@ -391,18 +360,5 @@ impl Writer {
             }
         }
         Ok(())
-    }
-}
-
-/// The format that the contents of a store need.
-fn format_of(store: &LocalKvStore) -> DiskFormat {
-    if store.has_documents() {
-        DiskFormat::Documents
-    } else if store.has_extended_databases() {
-        DiskFormat::ExtendedDatabases
-    } else if store.counts().expiring_hashes > 0 {
-        DiskFormat::FieldExpiries
-    } else {
-        DiskFormat::Basic
     }
 }

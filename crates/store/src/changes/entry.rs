@@ -27,20 +27,6 @@ const DATABASES_FLUSHED: u8 = 13;
 /// Added to the tag of a record that has an expiry.
 const EXPIRES: u8 = 0x80;
 
-/// What a release has to know to read an entry. The numbers are those of the formats of directories.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum DiskFormat {
-    /// All that the later formats do not add.
-    #[default]
-    Basic = 3,
-    /// Hashes with expiries of fields.
-    FieldExpiries = 4,
-    /// Keys and flush markers of [extended](Database::is_extended) databases.
-    ExtendedDatabases = 5,
-    /// JSON documents.
-    Documents = 6,
-}
-
 /// One change of a store, or one fact about it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Entry<'a> {
@@ -139,20 +125,6 @@ pub enum Body<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Whether it concerns an [extended](Database::is_extended) database.
-    pub(super) fn has_extended_databases(&self) -> bool {
-        match self {
-            Self::Record { key, .. } | Self::Removed { key } => Database::of(key).is_extended(),
-            Self::Flushed(markers) => markers.has_extended_databases(),
-            Self::Intent { keys, .. } => keys.iter().any(|key| Database::of(key).is_extended()),
-            Self::Resolved { .. }
-            | Self::Discarded { .. }
-            | Self::Collected { .. }
-            | Self::Position { .. }
-            | Self::End { .. } => false,
-        }
-    }
-
     /// Appends the entry to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {

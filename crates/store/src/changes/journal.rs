@@ -10,12 +10,11 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use ringkv_base::database::Database;
 use ringkv_base::util::prefetch::prefetch;
 use ringkv_base::value::{ValueRef, delta};
 use ringkv_base::version::Version;
 
-use super::entry::{Body, DiskFormat, Entry, encode_record};
+use super::entry::{Body, Entry, encode_record};
 use super::entry_buffer::{EntryBuffer, copy_record};
 use crate::cold::file::ReadAhead;
 use crate::records::record::StoredRecord;
@@ -48,8 +47,6 @@ pub struct Journal {
     awaited_before: AtomicU64,
     /// The number of the last change that has to be on disk before the node replies, whatever `appendfsync` says.
     required: AtomicU64,
-    /// The format that the changes so far need. It is raised before the change that needs it is added.
-    format: Mutex<DiskFormat>,
 }
 
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
@@ -68,15 +65,6 @@ impl Drop for RecordedAhead {
     fn drop(&mut self) {
         IS_RECORDED_AHEAD.set(false);
     }
-}
-
-/// Why the changes cannot be taken.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NotTaken {
-    /// Some were dropped.
-    Dropped,
-    /// One of them, or an earlier one, needs this format, which is later than the caller's.
-    Needs(DiskFormat),
 }
 
 /// Consecutive changes.
@@ -110,16 +98,9 @@ impl Journal {
         }
     }
 
-    /// The same for all but short strings of database 0.
+    /// Notes any record but a short string of database 0.
     #[inline(never)]
     fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
-        if record.is_document() {
-            self.require_format(DiskFormat::Documents);
-        } else if Database::of(record.key()).is_extended() {
-            self.require_format(DiskFormat::ExtendedDatabases);
-        } else if record.has_field_expiries() {
-            self.require_format(DiskFormat::FieldExpiries);
-        }
         let bytes = match record.stub() {
             // A revert has brought it back. It is read later, and not under these locks.
             Some(stub) => stub.encoded_bytes().max(REFERENCED_BYTES_MIN),
@@ -148,9 +129,6 @@ impl Journal {
     ) -> RecordedAhead {
         let _group = self.group();
         for (key, value, version) in writes {
-            if Database::of(key).is_extended() {
-                self.require_format(DiskFormat::ExtendedDatabases);
-            }
             let body = value.map_or(Body::Tombstone, Body::String);
             self.change(|changes| encode_record(key, version, None, body, &mut changes.encoded));
         }
@@ -160,9 +138,6 @@ impl Journal {
 
     /// Notes any other change.
     pub fn append(&self, entry: &Entry<'_>) {
-        if entry.has_extended_databases() {
-            self.require_format(DiskFormat::ExtendedDatabases);
-        }
         self.change(|changes| entry.encode(&mut changes.encoded));
     }
 
@@ -174,11 +149,6 @@ impl Journal {
             self.awaited_before.store(self.awaited_up_to(number - 1), Ordering::Relaxed);
             self.last_optional.store(number, Ordering::Release);
         });
-    }
-
-    fn require_format(&self, needed: DiskFormat) {
-        let mut format = self.format.lock();
-        *format = needed.max(*format);
     }
 
     #[inline]
@@ -246,21 +216,14 @@ impl Journal {
         drop(dropped);
     }
 
-    /// Exchanges the changes for `empty`, and returns the number of the last one.
-    ///
-    /// # Errors
-    /// Changes were dropped, or need a later format than `format`. Nothing is taken then.
-    pub fn take(&self, empty: &mut Changes, format: DiskFormat) -> Result<u64, NotTaken> {
+    /// Exchanges the changes for `empty`, and returns the number of the last one. Returns `None` if changes were dropped.
+    pub fn take(&self, empty: &mut Changes) -> Option<u64> {
         let _no_group = self.groups.write();
         let mut kept = self.changes.lock();
-        let changes = kept.as_mut().ok_or(NotTaken::Dropped)?;
-        let needed = *self.format.lock();
-        if needed > format {
-            return Err(NotTaken::Needs(needed));
-        }
+        let changes = kept.as_mut()?;
         std::mem::swap(changes, empty);
         self.backlog_bytes.store(0, Ordering::Relaxed);
-        Ok(self.appended())
+        Some(self.appended())
     }
 }
 
@@ -285,7 +248,7 @@ impl Changes {
                 out.push_record(&record, &mut ReadAhead::default());
                 continue;
             };
-            // Each step is an entry that every release can read. They are written in one block, and so all or not at all.
+            // Each step is an entry of its own. They are written in one block, and so all or not at all.
             for delta in &steps {
                 let body = Body::Delta { base, delta };
                 encode_record(record.key(), record.version(), record.expires_at(), body, &mut out.tail);

@@ -82,16 +82,4 @@ impl LocalKvStore {
         counts.live_keys_by_database.retain(|_, keys| *keys > 0);
         counts
     }
-
-    /// Whether it holds a JSON document.
-    pub fn has_documents(&self) -> bool {
-        self.slots.iter().any(|slot| slot.lock().extras.has_documents())
-    }
-
-    /// Whether it may hold a record, live or not, or a flush marker of an [extended](Database::is_extended) database.
-    pub fn has_extended_databases(&self) -> bool {
-        self.flush_markers().has_extended_databases()
-            || self.applied_markers().has_extended_databases()
-            || self.slots.iter().any(|slot| slot.lock().extras.databases().keys().any(|known| known.is_extended()))
-    }
 }

@@ -49,7 +49,7 @@ impl PartialHorizon {
     }
 }
 
-/// Nothing, until a slot is flushed, loses a tombstone, or gets a hash with expiring fields, a document or a key of
+/// Nothing, until a slot is flushed, loses a tombstone, or gets a hash with expiring fields or a key of
 /// another database, or until memory or reads are counted.
 #[derive(Default)]
 pub(crate) struct Extras(Option<Box<Fields>>);
@@ -65,8 +65,6 @@ struct Fields {
     min_versions: MinVersions,
     /// The live records that are hashes with expiries of fields.
     expiring_hashes: u32,
-    /// The live records that are JSON documents.
-    documents: u32,
     /// Each database but the default one that may have a record here, live or not, with the number of its live keys.
     databases: VecMap<Database, u32>,
 }
@@ -93,10 +91,6 @@ impl Extras {
         self.0.as_ref().map_or(0, |extras| extras.expiring_hashes)
     }
 
-    pub(crate) fn has_documents(&self) -> bool {
-        self.0.as_ref().is_some_and(|extras| extras.documents > 0)
-    }
-
     /// Each database but the default one that may have a record here, with the number of its live keys.
     pub(crate) fn databases(&self) -> &VecMap<Database, u32> {
         static NONE: VecMap<Database, u32> = VecMap::new();
@@ -119,7 +113,7 @@ impl Extras {
 
     pub(super) fn reset_counts(&mut self) {
         let extras = self.0.get_or_insert_default();
-        (extras.expiring_hashes, extras.documents) = (0, 0);
+        extras.expiring_hashes = 0;
         extras.databases.clear();
         if let Some(usage) = self.usage() {
             usage.clear();
@@ -184,9 +178,6 @@ impl Extras {
         if record.is_collection() && record.has_field_expiries() {
             let hashes = &mut self.0.get_or_insert_default().expiring_hashes;
             *hashes = hashes.strict_add_signed(change);
-        } else if record.is_document() {
-            let documents = &mut self.0.get_or_insert_default().documents;
-            *documents = documents.strict_add_signed(change);
         }
         true
     }

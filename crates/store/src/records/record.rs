@@ -22,7 +22,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::prefetch::prefetch;
-use ringkv_base::value::{Kind, TreeValue, Value, ValueRef};
+use ringkv_base::value::{TreeValue, Value, ValueRef};
 use ringkv_base::version::Version;
 use triomphe::{Arc, HeaderSliceWithLengthProtected, ThinArc};
 
@@ -258,10 +258,7 @@ impl StoredRecord {
                 &[]
             }
             (ValueRef::Flat(old), NewValue::Flat(new)) | (ValueRef::String(old), NewValue::Copied(new))
-                if old.len() == new.len()
-                    && self.external_value().is_none()
-                    // Its slot counts the documents.
-                    && self.is_document() == matches!(value, NewValue::Flat(new) if ValueRef::Flat(new).is_document()) =>
+                if old.len() == new.len() && self.external_value().is_none() =>
             {
                 new
             }
@@ -349,18 +346,6 @@ impl StoredRecord {
             Some(_) if is_on(Mutation::StubIsMissing) => None,
             Some(stub) => stub.content().value(),
             None => self.external_value().map(Value::as_ref),
-        }
-    }
-
-    /// Whether the value is a JSON document.
-    #[inline]
-    pub(crate) fn is_document(&self) -> bool {
-        match &self.0.header.header {
-            BlockHeader::Inline(header) => {
-                self.is_collection() && ValueRef::Flat(&self.0.slice[header.key_end()..]).is_document()
-            }
-            BlockHeader::External(external) => external.value.as_ref().is_document(),
-            BlockHeader::Stub(stub) => stub.info().kind == Kind::Json,
         }
     }
 

@@ -150,19 +150,6 @@ fn value_of(text: &[u8]) -> Value {
     trees.into_value()
 }
 
-impl ValueRef<'_> {
-    /// Whether the value is a document. Every write of a collection asks that, so it looks at one byte.
-    #[must_use]
-    #[inline]
-    pub fn is_document(self) -> bool {
-        match self {
-            Self::Flat(bytes) => bytes.first() == Some(&FLAT_HEADER[0]),
-            Self::Tree(trees) => trees.kind == Kind::Json,
-            Self::String(_) | Self::Packed(_) => false,
-        }
-    }
-}
-
 /// Whether a flat collection of this kind is a document as it has to be.
 pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
     flat.len() == 1 && !flat.is_compact() && is_valid_text(flat.body(), 0)

@@ -61,7 +61,7 @@ fn damaged_trees_are_refused_or_are_another_whole_document() {
     for (at, byte) in positions.flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
         let mut damaged = bytes.clone();
         damaged[at] = byte;
-        let Some(value) = decoded(&damaged).filter(|value| value.as_ref().is_document()) else { continue };
+        let Some(value) = decoded(&damaged).filter(|value| value.as_ref().kind() == Kind::Json) else { continue };
         accepted += usize::from(damaged != bytes);
         let whole = text(&select(&value, "$").unwrap()[0]).to_value();
         assert_eq!(select(&value, "$..*"), select(&whole, "$..*"), "{at} {byte}");

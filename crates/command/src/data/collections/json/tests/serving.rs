@@ -41,7 +41,6 @@ fn a_document_is_a_value_like_any_other() {
     ] {
         assert_eq!(bench.ask(request), format!("{reply}\r\n"), "{request}");
     }
-    assert!(!bench.server.replica.store.has_documents());
     assert!(bench.ask("COMMAND LIST FILTERBY MODULE ReJSON").contains("json.set"));
     assert!(bench.ask("ACL CAT json").contains("json.set"));
     assert!(bench.ask("INFO modules").contains("\r\nmodule:name=ReJSON,ver=20803,"));
