@@ -7,3 +7,4 @@ mod format_6;
 mod hash_tags;
 mod members;
 mod processes;
+mod release_0_6;
