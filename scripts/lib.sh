@@ -30,6 +30,9 @@ FIRST_BUILD_MINUTES='5 to 13'
 BUILD_MEMORY_GIB=3
 # The release of conda-forge's valkey-server that the benchmarks compare with.
 VALKEY_VERSION=9.1.0
+# The release from which a running cluster can be upgraded, 0.6.0, and where scripts/upgrade.sh keeps its binary.
+PREVIOUS_COMMIT=0f53ef3a
+PREVIOUS_BIN=$ROOT/target/upgrade/ringkv-$PREVIOUS_COMMIT
 # The tests with this in their names are the searches of the simulation, which run random seeds.
 SEARCH_TESTS=_hold_under_random_
 # The script's temporary directory; clean_up removes it.

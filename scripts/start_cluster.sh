@@ -211,11 +211,6 @@ choose_data() {
 
 # ---- launching ----
 
-# binary_takes FLAG: earlier releases know neither disks nor HTTP nor Sentinel.
-binary_takes() {
-    [[ $("$BIN" --help </dev/null 9>&-) == *"$1 "* ]]
-}
-
 # further_port POSITION OFFSET HOST: prints the port that is OFFSET above the node's own, or 0 if that cannot be had on HOST.
 further_port() {
     local port=$((PORTS[$1] + $2)) first_ephemeral
@@ -243,14 +238,14 @@ launch() {
     local log port options=()
     log=$(log_of "${IDS[$1]}")
     if [[ -n $THREADS ]]; then options+=(--threads "$THREADS"); fi
-    if [[ -n $DATA ]] && binary_takes --dir; then options+=(--dir "$DATA/${IDS[$1]//\//_}"); fi
-    if ! is_configured http && binary_takes --http; then
+    if [[ -n $DATA ]]; then options+=(--dir "$DATA/${IDS[$1]//\//_}"); fi
+    if ! is_configured http; then
         # With port 0 the system chooses a free one.
         port=$(further_port "$1" "$HTTP_PORT_OFFSET" 127.0.0.1)
         options+=(--http "127.0.0.1:$port")
         if ((port)); then DASHBOARD=${DASHBOARD:-http://127.0.0.1:$port/}; fi
     fi
-    if ! is_configured sentinel_port && binary_takes --sentinel-port; then
+    if ! is_configured sentinel_port; then
         port=$(further_port "$1" "$SENTINEL_PORT_OFFSET" "${HOSTS[$1]}")
         options+=(--sentinel-port "$port")
         if ((port)); then SENTINELS+=("${HOSTS[$1]}:$port"); fi

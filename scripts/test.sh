@@ -45,7 +45,7 @@ JOBS=(source debug release)
 GATE=(
     source:{format,lints,fuzz-lock,script-lints,docs,unit-tests,rdb-samples,doc-tests}
     debug:{test-build,tests,node-tests,live-conformance,tagged-tests,long-test-build,cold-tests,load-tests}
-    release:{earlier-releases,release-build,quick,image,smoke,manual,upgrade,clients}
+    release:{previous-release,release-build,quick,image,smoke,manual,upgrade,clients}
     release:{job-queue,workers,growth,rules,backlog,trouble,dashboard}
     debug:{simulated-tests,seeds}
     release:budget
@@ -215,7 +215,7 @@ run_debug_stages() {
 }
 
 run_release_stages() {
-    stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
+    stage previous-release "$ROOT/scripts/upgrade.sh" --build-only
     if is_pending release-build; then
         stage release-build cargo build --release --locked
         RINGKV_BIN=$(release_binary)

@@ -1,26 +1,19 @@
 """Upgrades the nodes of a running cluster one by one to another release, and downgrades them again, under load.
 
-    upgrade.py --dir DIR --earlier BINARY [--through BINARY]... --later BINARY --restart SCRIPT [--read-quorum R]
-               [--without-ledger BINARY]... [--strings-only | --without-functions | --without-documents] [--without-rules]
+    upgrade.py --dir DIR --earlier BINARY --later BINARY --restart SCRIPT [--read-quorum R] [--without-rules]
 
 Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions, hash fields that expire,
 documents and an index. Some keys are under rules for hash tags, some values are cold, and the earlier release runs a continuous backup.
 Their replies are checked at once, and their keys at every node in the end. Then all nodes are stopped and started with the later release,
 which must show the same data, and once more with the earlier one. Finally the later release restores the backup into empty nodes.
---through names a release between the two, which all nodes run on the way up and on the way back. Name the oldest first.
 --read-quorum is that of the cluster (default: 2).
---without-ledger names a release beside which an update may end INDETERMINATE if the node that carries it out restarts.
---strings-only is for an earlier release that has neither other types nor directories.
---without-functions is for one that has neither functions nor hash fields that expire.
---without-documents is for one that has neither JSON nor Search. The two options before it imply it.
---without-rules leaves out the rules, the cold values and the backup. The three options before it imply it.
+--without-rules leaves out the rules, the cold values and the backup.
 scripts/upgrade.sh calls this script, and starts and stops the cluster.
 """
 
 import argparse
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -57,7 +50,7 @@ def served_by(clients: list[Client]) -> int:
 
 def short_names(binaries: list[str]) -> str:
     """The names of binaries, with only the beginning of their commits."""
-    return ", ".join(Path(binary).name[: len("ringkv-2d01f1a5")] for binary in binaries)
+    return ", ".join(Path(binary).name[: len("ringkv-0f53ef3a")] for binary in binaries)
 
 
 def serve_calmly(storage: Storage | None, running: list[str]) -> None:
@@ -74,7 +67,6 @@ def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], 
     running = [cluster.earlier] * count
     for (release, binary), node in product(steps, range(count)):
         serve_calmly(storage, running)
-        status.allowed = cluster.allowed_errors([*running, binary])
         begin, served = time.monotonic(), served_by(clients)
         status.begin_restart(node)
         status.step = f"node-{node + 1} is replaced by the {release} release ({short_names([binary])}) among {short_names(running)}"
@@ -83,7 +75,6 @@ def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], 
         running[node] = binary
         status.step = f"all nodes serve with {short_names(running)}"
         status.restarting[node] = False
-        status.allowed = cluster.allowed_errors(running)
         took = time.monotonic() - begin
         print(f"  node-{node + 1} runs the {release} release after {took:.1f} s, {served_by(clients) - served} requests served", flush=True)
     serve_calmly(storage, running)
@@ -138,12 +129,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name in ("--dir", "--earlier", "--later", "--restart"):
         parser.add_argument(name, required=True)
-    parser.add_argument("--through", action="append", default=[])
-    parser.add_argument("--without-ledger", action="append", default=[])
     parser.add_argument("--read-quorum", type=int, default=2)
-    parser.add_argument("--strings-only", action="store_true")
-    parser.add_argument("--without-functions", action="store_true")
-    parser.add_argument("--without-documents", action="store_true")
     parser.add_argument("--without-rules", action="store_true")
     return parser.parse_args()
 
@@ -151,21 +137,20 @@ def parse_arguments() -> argparse.Namespace:
 def upgrade(arguments: argparse.Namespace, cleanup: ExitStack) -> list[str]:
     """Runs the upgrade under load, prints what was done, and returns the errors."""
     cluster = Cluster(arguments)
-    status = UpgradeStatus([port for _, _, port in cluster.nodes()], arguments.read_quorum, cluster.allowed_errors([cluster.earlier]))
+    status = UpgradeStatus([port for _, _, port in cluster.nodes()], arguments.read_quorum)
     strings = [StringClient(number, status) for number in range(CLIENTS_PER_NODE * len(status.ports))]
-    applications = None if arguments.strings_only else Applications(status)
-    has_functions = not (arguments.strings_only or arguments.without_functions)
-    leases = [LeaseClient(node, status) for node in range(len(status.ports)) if has_functions]
+    applications = Applications(status)
+    leases = [LeaseClient(node, status) for node in range(len(status.ports))]
     for lease_client in leases:
         lease_client.load_library()
-    documents = [DocumentClient(node, status) for node in range(len(status.ports)) if has_functions and not arguments.without_documents]
+    documents = [DocumentClient(node, status) for node in range(len(status.ports))]
     for document_client in documents:
         document_client.prepare()
-    storage = Storage(cluster, status, cleanup) if documents and not arguments.without_rules else None
-    clients = [*strings, *leases, *documents, *(applications.clients() if applications else []), *(storage.clients if storage else [])]
+    storage = None if arguments.without_rules else Storage(cluster, status, cleanup)
+    clients = [*strings, *leases, *documents, *applications.clients(), *(storage.clients if storage else [])]
 
     def check_data(port: int) -> list[str]:
-        found = [*wrong_values(port, strings), *miscounted(port, strings), *(applications.check(port) if applications else [])]
+        found = [*wrong_values(port, strings), *miscounted(port, strings), *applications.check(port)]
         found += [text for client in documents for text in client.check(port)]
         found += [text for client in leases for text in client.check(port)]
         return found + (storage.check_values(port) if storage else [])
@@ -173,8 +158,7 @@ def upgrade(arguments: argparse.Namespace, cleanup: ExitStack) -> list[str]:
     def check(port: int) -> list[str]:
         return check_data(port) + (storage.check_rules(port) if storage else [])
 
-    through = [("intermediate", binary) for binary in arguments.through]
-    steps = [*through, ("later", arguments.later), *reversed(through), ("earlier", arguments.earlier)]
+    steps = [("later", arguments.later), ("earlier", arguments.earlier)]
     run_load(cluster, status, clients, steps, storage)
     time.sleep(SHORT_LEASE_MS / 1000)
     cluster.wait_until_ready()
@@ -184,24 +168,15 @@ def upgrade(arguments: argparse.Namespace, cleanup: ExitStack) -> list[str]:
         errors += storage.errors
     for port in status.ports:
         errors += check(port)
-    refused: Counter[str] = sum((client.refused for client in clients), Counter())
     allowed_failures = sum(client.allowed_failures for client in clients)
     keys = sum(len(client.expected_values) for client in strings)
     print(f"  {served_by(clients)} requests of {keys} keys; {allowed_failures} failed at nodes that restarted")
-    if cluster.without_ledger:
-        interrupted = sum(client.interrupted for client in clients)
-        print(f"  {interrupted} updates ended INDETERMINATE because the node that carried them out stopped")
-    if leases:
-        print(f"  {sum(len(client.leases.certain) for client in leases)} fields with an expiry were written by a function")
-    if documents:
-        print(f"  {sum(client.steps for client in documents)} documents were written and searched for")
+    print(f"  {sum(len(client.leases.certain) for client in leases)} fields with an expiry were written by a function")
+    print(f"  {sum(client.steps for client in documents)} documents were written and searched for")
     if storage:
         print(f"  {sum(client.steps for client in storage.clients)} large values were read at nodes with cold values and rules")
-    if applications:
-        print(f"  {applications.summary()}")
-        errors += [*reopen(cluster, "later", arguments.later, check), *reopen(cluster, "earlier", arguments.earlier, check)]
-    else:
-        print(f"  updates refused as only an earlier release may, while one was left: {dict(refused) or 'none'}")
+    print(f"  {applications.summary()}")
+    errors += [*reopen(cluster, "later", arguments.later, check), *reopen(cluster, "earlier", arguments.earlier, check)]
     return errors + (storage.check_restores(check_data) if storage else [])
 
 

@@ -50,11 +50,11 @@ jobs:
         uses: mamba-org/setup-micromamba@v2
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
-      - name: Cache the binaries of earlier releases
+      - name: Cache the binary of the previous release
         if: matrix.job == 'release'
         uses: actions/cache@v5
         with:
           path: target/upgrade/ringkv-*
-          key: earlier-releases-${{ hashFiles('scripts/upgrade.sh') }}
+          key: previous-release-${{ hashFiles('scripts/upgrade.sh', 'scripts/lib.sh') }}
       - name: Run the job
         run: scripts/test.sh --job ${{ matrix.job }}

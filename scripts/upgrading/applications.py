@@ -269,7 +269,7 @@ def check_consumers(command: str, consumers: Sequence[ListConsumer | StreamConsu
     """The consumers must have got each delivered job once, except for one per request that failed."""
     jobs = [job for consumer in consumers for job in consumer.jobs]
     yield from Members(possible=set(delivered)).compare(f"what {command} has returned", jobs)
-    failures = sum(consumer.allowed_failures + consumer.interrupted for consumer in consumers)
+    failures = sum(consumer.allowed_failures for consumer in consumers)
     if len(delivered) - len(jobs) > failures:
         yield f"{command} has taken {len(delivered)} jobs but returned {len(jobs)}, and only {failures} requests have failed"
     if not all(consumer.jobs for consumer in consumers):

@@ -1,12 +1,10 @@
 """A client that moves to another node while its own restarts, and knows which requests may fail."""
 
 import math
-import re
 import socket
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -17,8 +15,6 @@ HOST = "127.0.0.1"
 REPLY_SECONDS_MAX = 30.0
 # The pause before each request while the load is light.
 LIGHT_LOAD_PAUSE_SECONDS = 0.2
-# The error of an update that was forwarded to a node just before that stopped.
-PROPOSER_STOPPED = re.compile(r"INDETERMINATE .*\(node-(\d+), which carries it out, does not answer\)")
 
 Reply: TypeAlias = "str | int | None | list[Reply]"
 Command = Sequence[str | int]
@@ -69,23 +65,12 @@ class Connection:
         self.socket.close()
 
 
-@dataclass(frozen=True)
-class AllowedErrors:
-    """The errors that a node may return although it does not restart. There are none unless some node is older than 0.3.0."""
-
-    # Parts of the errors with which an update may be refused.
-    refusals: tuple[str, ...]
-    # Whether an update may end INDETERMINATE because the node that carries it out restarts.
-    interruptions: bool
-
-
 class UpgradeStatus:
     """The progress of the upgrade, which the clients need to know."""
 
-    def __init__(self, ports: list[int], read_quorum: int, allowed: AllowedErrors) -> None:
+    def __init__(self, ports: list[int], read_quorum: int) -> None:
         self.ports = ports
         self.read_quorum = read_quorum
-        self.allowed = allowed
         self.is_over = threading.Event()
         # For each node: whether it restarts now, and how often it has restarted.
         self.restarting = [False] * len(ports)
@@ -119,12 +104,8 @@ class Client(ABC):
     connection: Connection | None = None
     node: int = 0
     served: int = 0
-    # How many errors were of a kind that only an earlier release may return, by command and error.
-    refused: Counter[str] = field(default_factory=Counter)
     # How many requests failed because their node restarted.
     allowed_failures: int = 0
-    # How many updates have an unknown outcome because the node that carried them out restarted.
-    interrupted: int = 0
     errors: list[str] = field(default_factory=list)
 
     @abstractmethod
@@ -150,11 +131,8 @@ class Client(ABC):
         if time.monotonic() >= self.status.light_from:
             time.sleep(LIGHT_LOAD_PAUSE_SECONDS)
         node = self.choose_node()
-        restart_counts, was_restarting, was_allowed = list(self.status.restart_counts), list(self.status.restarting), self.status.allowed
-
-        def has_restarted(other: int) -> bool:
-            return was_restarting[other] or self.status.restart_counts[other] > restart_counts[other]
-
+        restart_count = self.status.restart_counts[node]
+        was_restarting = self.status.restarting[node]
         try:
             if not self.connection:
                 self.connection = Connection(self.status.ports[node])
@@ -164,17 +142,10 @@ class Client(ABC):
         except (ErrorReply, OSError) as error:
             # The connection may be in the middle of a transaction or of a reply.
             self.disconnect()
-            name = commands[-1][0]
-            known = next((words for words in was_allowed.refusals + self.status.allowed.refusals if words in str(error)), None)
-            proposer = PROPOSER_STOPPED.fullmatch(str(error))
-            if has_restarted(node):
+            if was_restarting or self.status.restart_counts[node] > restart_count:
                 self.allowed_failures += 1
-            elif known and name in ("INCR", "DEL", "PEXPIRE"):
-                self.refused[f"{name}: {known}"] += 1
-            elif proposer and has_restarted(int(proposer[1]) - 1) and (was_allowed.interruptions or self.status.allowed.interruptions):
-                self.interrupted += 1
             else:
-                self.record_error(f"{name} failed with {error!r}: {commands}")
+                self.record_error(f"{commands[-1][0]} failed with {error!r}: {commands}")
             raise
 
     def record_error(self, text: str) -> None:

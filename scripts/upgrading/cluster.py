@@ -8,13 +8,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from .client import AllowedErrors
-
 # Longest wait for a node to exit, and for the cluster to be ready after a restart.
 READY_SECONDS_MAX = 60
-# Errors with which 0.1.0 (58a3128) may reply to an update instead of waiting for a node that restarts. The first: the outcome is
-# unknown. The second: another proposer was updating the same key, and this update was not done.
-STRINGS_ONLY_REFUSALS = ("INDETERMINATE", "an update of the same key was in the way")
 
 
 class Cluster:
@@ -25,13 +20,6 @@ class Cluster:
         self.restart_script: str = arguments.restart
         self.earlier: str = arguments.earlier
         self.later: str = arguments.later
-        self.without_ledger: set[str] = set(arguments.without_ledger)
-        self.earlier_refusals = STRINGS_ONLY_REFUSALS if arguments.strings_only else ()
-
-    def allowed_errors(self, binaries: list[str]) -> AllowedErrors:
-        """The errors that nodes may return while they run these binaries."""
-        refusals = self.earlier_refusals if self.earlier in binaries else ()
-        return AllowedErrors(refusals, interruptions=not self.without_ledger.isdisjoint(binaries))
 
     def nodes(self) -> list[tuple[str, int, int]]:
         """Name, process id and port of each node."""
