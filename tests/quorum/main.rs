@@ -19,6 +19,7 @@ mod hints;
 mod idle_times;
 mod indeterminate_writes;
 mod large_values;
+mod listings;
 mod members;
 mod notices;
 mod one_round;

@@ -162,8 +162,6 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::UpdateOvertakesWrite
         | Mutation::QueryOvertakesUpdate
         | Mutation::ListingMissesItsRound
-        | Mutation::ListingSkipsBarrier
-        | Mutation::BarrierIgnoresHints
         | Mutation::EventsIgnoreOwnQuorum => &["sessions in a healthy cluster"],
         Mutation::DoubtIsNotDecided
         | Mutation::NoReceipts

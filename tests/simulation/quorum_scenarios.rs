@@ -18,8 +18,6 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::SyncingAcks => Some(a_write_does_not_rest_on_a_node_that_has_forgotten_a_newer_one),
         Mutation::SyncingCountsForFlush => Some(a_flush_does_not_rest_on_a_node_that_has_forgotten_a_write),
         Mutation::EvictionOfOneNode => Some(eviction_does_not_bring_back_an_overwritten_value),
-        Mutation::ListingSkipsBarrier => Some(a_script_lists_the_key_that_its_client_has_just_written),
-        Mutation::BarrierIgnoresHints => Some(a_script_lists_a_key_that_its_node_had_refused),
         _ => None,
     }
 }
@@ -136,7 +134,7 @@ async fn a_script_lists_the_key_that_its_client_has_just_written() {
 /// The prepare of an update that writes nothing reaches node 0 before the SET does, so that node refuses the SET.
 #[tokio::test(start_paused = true)]
 async fn a_script_lists_a_key_that_its_node_had_refused() {
-    // With this timeout, the promise keeps the hint out for longer than a barrier takes.
+    // With this timeout, the promise keeps the hint out for longer than the script takes.
     let cluster =
         Setup::new(3, (3, 2, 2)).with(|config| config.request_timeout_ms = 2000).with_two_rounds().start().await;
     let written = cluster.key_on(&[2, 1, 0]);

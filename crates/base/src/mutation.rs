@@ -395,10 +395,6 @@ mutations! {
     QueryOvertakesUpdate,
     /// A script lists the keys of the store although earlier updates of its round have changed them.
     ListingMissesItsRound,
-    /// A script lists keys before its client's writes have reached the copies that it reads.
-    ListingSkipsBarrier,
-    /// A script lists keys before a replica has got the writes that it had refused.
-    BarrierIgnoresHints,
     /// A write that becomes an update for its events has the cluster's quorum, and not its connection's.
     EventsIgnoreOwnQuorum,
     /// A node that has loaded its directory counts without catching up.

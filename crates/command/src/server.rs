@@ -23,7 +23,7 @@ use crate::admin::config::runtime_config::RuntimeConfig;
 use crate::admin::metrics::{Metrics, Statistics};
 use crate::request::internal::rejected_peers::RejectedPeers;
 use crate::services::capture::OpenCaptures;
-use crate::services::scripting::barrier::Barriers;
+use crate::services::pubsub::barrier::Barriers;
 use crate::services::scripting::functions::Libraries;
 use crate::services::search::indexes::Indexes;
 

@@ -90,6 +90,9 @@ impl Node {
             {
                 membership::other_epoch().encode(out);
             }
+            PeerRequest::Count { .. } | PeerRequest::CountIn { .. } if replica.syncing.count() > 0 => {
+                PeerReply::Syncing.encode(out);
+            }
             PeerRequest::Count { alive } => PeerReply::Integer(replica.count_keys(&alive)).encode(out),
             PeerRequest::CountIn { alive, database } => {
                 PeerReply::Integer(replica.count_keys_in(&alive, database)).encode(out);

@@ -387,7 +387,7 @@ impl Replica {
     }
 
     /// The slots whose first replica among `alive` is this node.
-    fn counted_slots(&self, alive: &[NodeNumber]) -> impl Iterator<Item = Slot> {
+    pub fn counted_slots(&self, alive: &[NodeNumber]) -> impl Iterator<Item = Slot> {
         let mut is_alive = vec![false; self.topology.number_limit()];
         for node in alive {
             if let Some(flag) = is_alive.get_mut(node.as_usize()) {

@@ -21,15 +21,17 @@ use std::time::Duration;
 use redis_protocol::resp3::types::VerbatimStringFormat;
 use ringkv_base::codec::reply;
 use ringkv_base::config::ClientView;
-use ringkv_base::database::{Database, name_of};
+use ringkv_base::database::name_of;
 use ringkv_base::ring::{NodeNumber, Slot, Token};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology;
+use ringkv_cluster::coordinator::ScanRange;
 use ringkv_peer::LinkStatus;
 
 use crate::errors::CommandError;
 use crate::integer::parse_i64;
 use crate::request::context::{Context, Flow};
+use crate::request::deferred::DeferredContext;
 
 use view::{ClusterView, Member, MemberHealth};
 
@@ -41,39 +43,45 @@ pub(crate) fn key_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     Ok(context.integer(Slot::of_key(context.request.arg(2)).number().into()))
 }
 
-/// CLUSTER COUNTKEYSINSLOT: the number of keys of a slot that this node holds; 0 if it is not a replica of the slot.
+/// CLUSTER COUNTKEYSINSLOT: the number of keys of a slot; 0 if this node is not a replica of the slot.
 pub(crate) fn count_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let number = parse_i64(context.request.arg(2)).ok_or(CommandError::NotAnInteger)?;
     let slot = u16::try_from(number).ok().and_then(Slot::new).ok_or(CommandError::InvalidSlot)?;
-    let keys = context.server.replica.store.live_keys_in(slot, context.state.database);
-    Ok(context.integer(i64::try_from(keys).unwrap_or(i64::MAX)))
+    if !context.server.coordinator.is_replica(slot) {
+        return Ok(context.integer(0));
+    }
+    Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+        Box::pin(async move {
+            reply::count(&mut batch.out, server.coordinator.count_keys_in(&[slot], state.database).await?);
+            Ok(())
+        })
+    }))
 }
 
-/// CLUSTER GETKEYSINSLOT: keys of a slot that this node holds, in no particular order. It returns as many as requested,
-/// but at most [`LISTED_KEYS_MAX`].
+/// CLUSTER GETKEYSINSLOT: keys of a slot, in no particular order; none if this node is not a replica of the slot. It
+/// returns as many as requested, but at most [`LISTED_KEYS_MAX`].
 pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let [slot, count] = [2, 3].map(|position| parse_i64(context.request.arg(position)));
     let (slot, count) = slot.zip(count).ok_or(CommandError::NotAnInteger)?;
     let slot = u16::try_from(slot).ok().and_then(Slot::new).ok_or(CommandError::InvalidSlotOrCount)?;
     let count = usize::try_from(count).map_err(|_| CommandError::InvalidSlotOrCount)?.min(LISTED_KEYS_MAX);
-    let store = &context.server.replica.store;
-    let (mut keys, mut next) = (Vec::new(), Some(0));
-    while let Some(from) = next.filter(|_| keys.len() < count) {
-        let page = store.page(slot, from, context.now);
-        keys.extend(
-            page.records
-                .into_iter()
-                .filter(|record| !record.is_gone && Database::of(&record.key) == context.state.database)
-                .map(|record| record.key),
-        );
-        next = page.next;
-    }
-    keys.truncate(count);
-    reply::array(&mut context.batch.out, keys.len());
-    for key in &keys {
-        reply::bulk(&mut context.batch.out, name_of(key));
-    }
-    Ok(Flow::Next)
+    Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+        Box::pin(async move {
+            let mut names = Vec::new();
+            if count > 0 && server.coordinator.is_replica(slot) {
+                let take = |key: &[u8]| {
+                    names.push(name_of(key).to_vec());
+                    names.len() < count
+                };
+                server.coordinator.walk(ScanRange::slot(slot).in_database(state.database), take).await?;
+            }
+            reply::array(&mut batch.out, names.len());
+            for name in &names {
+                reply::bulk(&mut batch.out, name);
+            }
+            Ok(())
+        })
+    }))
 }
 
 /// CLUSTER REPLICAS: an empty list, since every node is a master. The id must be that of a node.
@@ -229,11 +237,11 @@ mod tests {
         assert_eq!(split_address("db-1.example:80"), ("db-1.example".to_owned(), 80));
     }
 
-    #[test]
-    fn slots_are_read_as_strictly_as_redis_reads_them() {
+    #[tokio::test]
+    async fn slots_are_read_as_strictly_as_redis_reads_them() {
         let mut bench = TestBench::single_node();
         assert_eq!(bench.ask("CLUSTER KEYSLOT foo"), ":12182\r\n");
-        assert_eq!(bench.ask("CLUSTER COUNTKEYSINSLOT 12182"), ":0\r\n");
+        assert_eq!(bench.ask_and_wait("CLUSTER COUNTKEYSINSLOT 12182").await, ":0\r\n");
         for slot in ["-1", "16384", "99999"] {
             assert_eq!(bench.ask(&format!("CLUSTER COUNTKEYSINSLOT {slot}")), "-ERR Invalid slot\r\n");
         }
@@ -241,15 +249,15 @@ mod tests {
         assert_eq!(bench.ask("CLUSTER COUNTKEYSINSLOT abc"), error);
     }
 
-    #[test]
-    fn as_many_keys_of_a_slot_are_listed_as_requested() {
+    #[tokio::test]
+    async fn as_many_keys_of_a_slot_are_listed_as_requested() {
         let mut bench = TestBench::single_node();
         bench.ask("MSET {foo}1 a {foo}2 b foo c other d");
         bench.ask("DEL foo");
         let keys = |answer: String| answer.lines().filter(|line| line.starts_with("{foo}")).count();
-        assert_eq!(keys(bench.ask("CLUSTER GETKEYSINSLOT 12182 10")), 2);
-        assert_eq!(keys(bench.ask("CLUSTER GETKEYSINSLOT 12182 1")), 1);
-        assert_eq!(bench.ask("CLUSTER GETKEYSINSLOT 12182 0"), "*0\r\n");
+        assert_eq!(keys(bench.ask_and_wait("CLUSTER GETKEYSINSLOT 12182 10").await), 2);
+        assert_eq!(keys(bench.ask_and_wait("CLUSTER GETKEYSINSLOT 12182 1").await), 1);
+        assert_eq!(bench.ask_and_wait("CLUSTER GETKEYSINSLOT 12182 0").await, "*0\r\n");
         for (request, error) in [
             ("CLUSTER GETKEYSINSLOT x 1", "ERR value is not an integer or out of range"),
             ("CLUSTER GETKEYSINSLOT 1 x", "ERR value is not an integer or out of range"),

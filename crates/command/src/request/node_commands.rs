@@ -68,10 +68,6 @@ impl NodeCommands for Server {
     fn follow_subscribers(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
         Box::pin(subscribers::follow(&self.coordinator))
     }
-
-    fn wait_for_writes(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(self.barriers.wait(&self.coordinator))
-    }
 }
 
 async fn serve(

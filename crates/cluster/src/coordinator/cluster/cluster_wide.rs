@@ -8,10 +8,17 @@ use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{LinkState, PeerMessage, PeerReply, PeerRequest};
 
+use super::complete_copies::complete_nodes;
 use super::listing_attempts::ListingAttempts;
+use super::scan_pages::ScanRange;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::replica::{FanOut, Patience};
+
+/// Up to about so many keys, to list them from a quorum costs less than to compare the replicas of all slots.
+const FEW_KEYS_MAX: usize = 2048;
+/// So many pages list few keys. Passing the empty slots alone takes the work of one page.
+const FEW_KEYS_PAGES: usize = 2;
 
 /// The nodes' replies to a flush marker.
 #[derive(Default)]
@@ -35,42 +42,113 @@ impl FlushReplies {
 }
 
 impl ConsistentHashingKvStore {
-    /// Counts the live keys of a database in the whole cluster, each once: every slot is counted by its first replica that is
-    /// reachable and in sync. Writes in flight may or may not be counted.
+    /// Whether this node keeps `slots`, and its copies have all writes that were acknowledged so far. It says no without
+    /// asking the other replicas if a quorum lists the keys of these slots just as fast.
+    pub async fn has_complete_copies(&self, slots: &[Slot]) -> bool {
+        let replica = &self.replica;
+        if !slots.iter().all(|&slot| self.is_replica(slot)) {
+            return false;
+        }
+        let has_many_keys = || slots.iter().map(|&slot| replica.store.live_keys(slot)).sum::<usize>() > FEW_KEYS_MAX;
+        replica.is_in_every_write_quorum()
+            || has_many_keys() && complete_nodes(self, slots, |nodes| nodes.contains(&replica.number)).await.is_some()
+    }
+
+    /// Counts the live keys of a database in the whole cluster, each once. Writes in flight may or may not be counted.
     ///
     /// # Errors
-    /// [`QuorumError::TooFewForRead`] if some slot has no such replica.
+    /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of some slot can be reached; with R = 1, if none can.
     pub fn count_keys(&self, database: Database) -> BoxedFuture<'_, Result<u64, QuorumError>> {
         Box::pin(async move {
-            let _permit = self.permit().await?;
-            let mut attempts = ListingAttempts::new(self);
-            let mut unanswered = None;
-            while let Some((alive, patience)) = attempts.next() {
-                if let Some(reason) = self.uncovered_reason(&alive) {
-                    return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
-                }
-                let request = PeerRequest::CountIn { alive: alive.clone(), database };
-                let replies = self.ask_others(&request, &alive).replies(patience).await;
-                let mut keys = match alive.contains(&self.replica.number) {
-                    true => self.replica.count_keys_in(&alive, database),
-                    false => 0,
-                };
-                unanswered = None;
-                for (node, reply) in replies {
-                    if let Some(PeerReply::Integer(count)) = reply {
-                        keys += count;
-                    } else {
-                        attempts.note_failure(node);
-                        unanswered = Some(node);
-                    }
-                }
-                if unanswered.is_none() {
-                    return Ok(keys);
+            let quorum = self.quorum();
+            if quorum.stale_limit() > 1 {
+                let counted = self.count_by_quorum(database).await;
+                if counted.is_ok() || quorum.read > 1 {
+                    return counted;
                 }
             }
-            let reason = unanswered.map(|node| format!("{} does not answer", self.name(node)));
-            Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason })
+            self.count_copies(database, &self.all_nodes()).await
         })
+    }
+
+    /// Counts the live keys of a database in some slots that this node keeps, which are in ascending order.
+    ///
+    /// # Errors
+    /// As [`Self::count_keys`].
+    pub async fn count_keys_in(&self, slots: &[Slot], database: Database) -> Result<u64, QuorumError> {
+        let (Some(&first), Some(last)) = (slots.first(), slots.last()) else { return Ok(0) };
+        if !self.has_complete_copies(slots).await {
+            let range = ScanRange { until: last.number() + 1, ..ScanRange::slot(first) }.in_database(database);
+            let mut keys = 0;
+            let count = |key: &[u8]| {
+                keys += u64::from(slots.binary_search(&Slot::of_key(key)).is_ok());
+                true
+            };
+            let listed = self.walk(range, count).await;
+            if listed.is_ok() || !slots.iter().all(|&slot| self.may_read_local(self.quorum(), slot)) {
+                return listed.map(|()| keys);
+            }
+        }
+        Ok(slots.iter().map(|&slot| self.replica.store.live_keys_in(slot, database) as u64).sum())
+    }
+
+    /// Counts the keys that a quorum lists. If they are many, nodes with complete copies count them instead.
+    async fn count_by_quorum(&self, database: Database) -> Result<u64, QuorumError> {
+        let mut rest = Some(ScanRange::ALL.in_database(database));
+        let mut keys = 0;
+        let mut pages = 0;
+        while let Some(range) = rest {
+            if pages == FEW_KEYS_PAGES
+                && let Some(all_keys) = self.count_complete_copies(database).await
+            {
+                return Ok(all_keys);
+            }
+            let page = self.scan_page(range, FEW_KEYS_MAX / FEW_KEYS_PAGES).await?;
+            keys += page.keys.len() as u64;
+            pages += 1;
+            rest = page.next.map(|next| range.from(next));
+        }
+        Ok(keys)
+    }
+
+    /// Counts the keys at the nodes whose copies are complete. `None` if some slot has no such replica that answers.
+    async fn count_complete_copies(&self, database: Database) -> Option<u64> {
+        let slots: Vec<Slot> = Slot::all().collect();
+        let complete = complete_nodes(self, &slots, |nodes| self.uncovered_reason(nodes).is_none()).await?;
+        self.count_copies(database, &complete).await.ok()
+    }
+
+    /// Has each slot counted by its first replica among `nodes` that is reachable and in sync.
+    async fn count_copies(&self, database: Database, nodes: &[NodeNumber]) -> Result<u64, QuorumError> {
+        let _permit = self.permit().await?;
+        let mut attempts = ListingAttempts::new(self);
+        let mut unanswered = None;
+        while let Some((mut alive, patience)) = attempts.next() {
+            alive.retain(|node| nodes.contains(node));
+            if let Some(reason) = self.uncovered_reason(&alive) {
+                return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
+            }
+            let request = PeerRequest::CountIn { alive: alive.clone(), database };
+            let replies = self.ask_others(&request, &alive).replies(patience).await;
+            let mut keys = match alive.contains(&self.replica.number) {
+                true => self.replica.count_keys_in(&alive, database),
+                false => 0,
+            };
+            unanswered = None;
+            for (node, reply) in replies {
+                if let Some(PeerReply::Integer(count)) = reply {
+                    keys += count;
+                } else {
+                    attempts.note_failure(node);
+                    unanswered = Some(node);
+                }
+            }
+            if unanswered.is_none() {
+                return Ok(keys);
+            }
+        }
+        let reason = unanswered.map(|node| format!("{} does not answer", self.name(node)));
+        Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason })
     }
 
     /// Deletes every key that was written before, by a flush marker above the clocks of all reachable nodes. It

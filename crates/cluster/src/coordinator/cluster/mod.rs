@@ -2,6 +2,7 @@
 
 pub(super) mod all_nodes;
 mod cluster_wide;
+mod complete_copies;
 mod holders;
 pub(super) mod idle_nodes;
 mod listing_attempts;

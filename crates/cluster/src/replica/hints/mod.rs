@@ -74,12 +74,6 @@ impl Replica {
         self.hints.status(peer, self.clocks.monotonic_now())
     }
 
-    /// Returns a function that tells whether a peer has still to get one of the hints that were made so far.
-    pub fn watch_present_hints(&self) -> impl Fn(NodeNumber) -> bool {
-        let now = self.clocks.monotonic_now();
-        move |peer| self.hints.peers[peer.as_usize()].queue.lock().has_any_up_to(now)
-    }
-
     /// Stores hints for `peer`: those of `copies` whose version `should_store` accepts.
     pub(crate) fn store_hints(&self, peer: NodeNumber, copies: &MissedWrites, should_store: impl Fn(Version) -> bool) {
         self.hints.add(peer, copies, self.hint_validity(), should_store);

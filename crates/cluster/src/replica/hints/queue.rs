@@ -166,11 +166,6 @@ impl HintQueue {
         self.shrink();
     }
 
-    /// Whether a hint that was made up to `time` has still to be delivered.
-    pub(super) fn has_any_up_to(&self, time: UnixMs) -> bool {
-        self.in_flight.iter().chain(&self.waiting).any(|hint| hint.since <= time)
-    }
-
     pub(super) fn status(&self, now: UnixMs) -> HintStatus {
         let oldest = self.in_flight.front().or(self.waiting.front());
         HintStatus {

@@ -10,8 +10,14 @@ use ringkv_base::version::Version;
 use crate::replica::Replica;
 
 impl Replica {
+    /// Whether no write of this node's slots is acknowledged without it, so that its copies are complete without a
+    /// comparison.
+    pub fn is_in_every_write_quorum(&self) -> bool {
+        self.topology.quorum.stale_limit() == 1 && self.syncing.count() == 0
+    }
+
     /// As `count_keys`, for one database.
-    pub fn count_keys_in(&self, alive: &[NodeNumber], database: Database) -> u64 {
+    pub(crate) fn count_keys_in(&self, alive: &[NodeNumber], database: Database) -> u64 {
         self.counted_slots(alive).map(|slot| self.store.live_keys_in(slot, database) as u64).sum()
     }
 

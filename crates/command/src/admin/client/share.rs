@@ -21,7 +21,8 @@ pub(crate) async fn count_keys(server: &Server, view: ClientView, database: Data
     let is_in_sync =
         |node| if node == replica.number { replica.syncing.count() == 0 } else { !replica.is_peer_syncing(node) };
     let counting: Vec<_> = replica.topology.numbers().filter(|&node| is_up(server, node) && is_in_sync(node)).collect();
-    Ok(replica.count_keys_in(&counting, database))
+    let slots: Vec<Slot> = replica.counted_slots(&counting).collect();
+    server.coordinator.count_keys_in(&slots, database).await
 }
 
 /// About `count` keys of `range` for a client with this `view`, and where to go on.

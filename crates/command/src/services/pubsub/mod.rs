@@ -5,6 +5,7 @@
 //! one has to come before a reply (the client publishes to itself, or unsubscribes), the feed is emptied into the
 //! replies first (`output.rs`). Confirmations and messages also reach a client that has switched off its replies, as in Redis.
 
+pub(crate) mod barrier;
 pub(crate) mod in_order;
 pub(crate) mod output;
 pub(crate) mod query;

@@ -8,11 +8,10 @@
 //! EVALSHA finds a script by its SHA1 in this node's cache, or else in that of another node. SCRIPT LOAD puts it into
 //! those of all nodes that can be reached.
 
-pub(crate) mod barrier;
 mod declared;
 pub(crate) mod functions;
 mod load;
-mod peers;
+pub(super) mod peers;
 mod run;
 pub(crate) mod specs;
 pub(crate) mod subscribers;

@@ -83,7 +83,6 @@ pub(crate) fn execute(
     let _running = (context.note_running(call), context.note_slow_run(call));
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
     context.is_in_script = true;
-    context.origin = call.origin.map(|origin| origin.node);
     let (trace, is_monitored) = (call.origin.map(|_| trace), call.origin.is_some_and(|origin| origin.is_monitored));
     let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits, trace, is_monitored };
     fastrand::seed(script.random_seed.into());

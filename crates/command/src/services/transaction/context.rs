@@ -30,7 +30,7 @@ use ringkv_base::hash_tags::Tagging;
 use ringkv_base::memory::job::{self, Use};
 use ringkv_base::memory::working::Need;
 use ringkv_base::pubsub::{Accesses, Message, OwnedMessage};
-use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::stopwatch::Stopwatch;
 use ringkv_base::value::limits::in_place_bytes_max;
@@ -99,10 +99,8 @@ pub(crate) struct TransactionContext<'a> {
     has_read_clock: bool,
     /// Whether its commands come from a script at present.
     pub(crate) is_in_script: bool,
-    /// The node of the client of its scripts, if that is known.
-    pub(crate) origin: Option<NodeNumber>,
-    /// Whether it has waited for the writes that were in flight when it began.
-    has_passed_barrier: bool,
+    /// Whether its listings may come from this node's own store, once a listing has asked that.
+    are_copies_complete: Option<bool>,
     has_asked_for_subscribers: bool,
     interruption: Option<Interruption>,
     /// How many keys its commands have read that had no value, and how many that had one.
@@ -150,8 +148,7 @@ impl<'a> TransactionContext<'a> {
             kill_switch: None,
             has_read_clock: false,
             is_in_script: false,
-            origin: None,
-            has_passed_barrier: false,
+            are_copies_complete: None,
             has_asked_for_subscribers: false,
             interruption: None,
             lookups: [0; 2],

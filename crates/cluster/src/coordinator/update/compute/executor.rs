@@ -41,6 +41,9 @@ pub(crate) type Reading<'a, T> = Pin<Box<dyn Future<Output = Result<T, QuorumErr
 
 /// Reads keys wherever they are kept, with the configured quorum.
 pub trait ClusterReader: Sync {
+    /// Whether this node keeps all keys, and has all writes that were acknowledged so far.
+    fn has_complete_copies(&self) -> Pin<Box<dyn Future<Output = bool> + '_>>;
+
     /// Counts the keys of a database.
     fn count_keys(&self, database: Database) -> Reading<'_, u64>;
 

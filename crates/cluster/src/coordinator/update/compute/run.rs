@@ -4,6 +4,8 @@
 //! that it was not given, so that one run discovers them all. Nothing rests on these copies until a quorum has confirmed
 //! them in another run, or the only replica has compared their versions under its locks.
 
+use std::pin::Pin;
+
 use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::database::Database;
@@ -41,6 +43,10 @@ impl UpdateEngine {
 }
 
 impl ClusterReader for ConsistentHashingKvStore {
+    fn has_complete_copies(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {
+        Box::pin(async move { Self::has_complete_copies(self, &Slot::all().collect::<Vec<_>>()).await })
+    }
+
     fn count_keys(&self, database: Database) -> Reading<'_, u64> {
         Box::pin(Self::count_keys(self, database))
     }

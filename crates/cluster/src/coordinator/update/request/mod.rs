@@ -146,7 +146,7 @@ pub struct ScriptCall {
 /// The node of a script's client, which is told of the commands that the script has called.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScriptOrigin {
-    /// Its number.
+    /// Its number, which only proposers of 0.6.0 use.
     pub node: NodeNumber,
     /// Whether it has clients in MONITOR mode.
     pub is_monitored: bool,

@@ -1,5 +1,5 @@
-//! KEYS, SCAN, DBSIZE, RANDOMKEY and the flushes within a script: the keys of this node or of the cluster, corrected by the
-//! working copies.
+//! KEYS, SCAN, DBSIZE, RANDOMKEY and the flushes within a script: the keys of this node if its copies are complete, or
+//! else of a quorum, corrected by the working copies.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -148,13 +148,8 @@ impl TransactionContext<'_> {
         wanted: Option<&ScanRequest>,
     ) -> Result<Option<KeyListing>, CommandError> {
         let Some(scope) = self.scope_without_locks() else { return Ok(None) };
-        let has_all_keys = scope.replica.topology.is_fully_replicated() && scope.replica.syncing.count() == 0;
-        // Only the copies at the client's own node are sure to have its writes.
-        let may_lack_writes = self.origin.is_some_and(|origin| origin != scope.replica.number || !has_all_keys);
-        if may_lack_writes && !is_on(Mutation::ListingSkipsBarrier) && !self.pass_barrier() {
-            return Ok(None);
-        }
-        if !has_all_keys {
+        let Some(has_complete_copies) = self.has_complete_copies(scope) else { return Ok(None) };
+        if !has_complete_copies {
             return self.fetch_listing(scope, (database, range), wanted);
         }
         let store = &scope.replica.store;
@@ -195,7 +190,21 @@ impl TransactionContext<'_> {
         Ok(Some(listing))
     }
 
-    /// As [`Self::read_listing`], from all nodes. That blocks the thread.
+    /// Whether this node's store has all keys, and all writes that were acknowledged before the update. A run asks only
+    /// once. `None`: it is interrupted.
+    fn has_complete_copies(&mut self, scope: RunScope<'_>) -> Option<bool> {
+        let replica = scope.replica;
+        let needs_no_quorum = replica.is_in_every_write_quorum() || is_on(Mutation::ScriptListsOwnCopies);
+        if needs_no_quorum && replica.topology.is_fully_replicated() {
+            return Some(true);
+        }
+        if self.are_copies_complete.is_none() {
+            self.are_copies_complete = self.wait_for(|| scope.cluster.has_complete_copies());
+        }
+        self.are_copies_complete
+    }
+
+    /// As [`Self::read_listing`], from a quorum. That blocks the thread.
     fn fetch_listing(
         &mut self,
         scope: RunScope<'_>,

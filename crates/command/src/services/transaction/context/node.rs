@@ -58,9 +58,6 @@ pub(crate) trait NodeCommands: Send + Sync {
 
     /// Has the other nodes report their subscribers.
     fn follow_subscribers(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
-
-    /// Waits until the writes that were acknowledged so far have reached all replicas that answer in time.
-    fn wait_for_writes(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 }
 
 /// A reply that is being made.
@@ -143,15 +140,6 @@ impl<'a> TransactionContext<'a> {
             receivers = node.remote_receivers(message);
         }
         receivers.known + receivers.unknown_nodes
-    }
-
-    /// Waits, once in a run, until the client's earlier writes have reached all their replicas. False: the run is stopped.
-    pub(super) fn pass_barrier(&mut self) -> bool {
-        let Some(node) = self.node.filter(|_| !self.has_passed_barrier).and_then(Weak::upgrade) else {
-            return true;
-        };
-        self.has_passed_barrier = self.wait_for(|| node.wait_for_writes()).is_some();
-        self.has_passed_barrier
     }
 
     /// Notes that a watched key has changed.

@@ -1,14 +1,13 @@
-//! Waits until the writes that were acknowledged so far have reached their other replicas, too.
+//! Lets the writes of updates reach their other replicas before a message that may report them.
 //!
-//! A script that lists or counts keys reads one copy of each, which a write of its own client may not have reached yet. Links
-//! keep their order, so that write has arrived once every node has had a later request answered on each of its links.
-//! A replica may have refused it because of a promise. Then it comes as a hint, so the barrier waits for hints as well.
+//! A subscriber with R = 1 reads one copy of a key, which the write of another node's proposer may not have reached yet.
+//! Links keep their order, so that write has arrived once the proposer has had a later request answered on each of its
+//! links.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::task;
 use ringkv_base::util::vec_map::VecMap;
@@ -16,14 +15,12 @@ use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_cluster::replica::FanOut;
 use ringkv_peer::{BarrierRequest, PeerMessage, PeerRequest, ServerRequest};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::peers;
+use crate::services::scripting::peers;
 
 /// How long a node is waited for, as a fraction of `request_timeout`.
 const PATIENCE_DIVISOR: u32 = 2;
-/// How often a node checks whether its hints are delivered, as a fraction of `request_timeout`.
-const HINT_CHECK_DIVISOR: u32 = 200;
 
 /// The barriers that this node has begun.
 #[derive(Debug, Default)]
@@ -31,17 +28,11 @@ pub(crate) struct Barriers {
     last_number: AtomicU64,
     /// The highest number that each peer has confirmed, which stands for the lower ones, too.
     confirmed: Mutex<VecMap<NodeNumber, u64>>,
-    /// Wakes the scripts in the order in which they wait. A `watch` would choose a random one, which no seed can repeat.
+    /// Wakes the publishers in the order in which they wait. A `watch` would choose a random one, which no seed can repeat.
     changed: Notify,
 }
 
 impl Barriers {
-    /// Returns when all that nodes have sent each other so far has arrived, as far as they answer in time.
-    pub(crate) async fn wait(&self, coordinator: &ConsistentHashingKvStore) {
-        let nodes = peers::alive(coordinator).chain([coordinator.replica.number]);
-        self.wait_for(coordinator, nodes.collect()).await;
-    }
-
     /// Lets what these `proposers` have written to `slots` reach all replicas, but not for long. Equal digests show that in one round
     /// trip. Those of a busy slot are hardly ever equal, and a barrier takes two.
     pub(crate) async fn wait_for_updates(
@@ -60,7 +51,7 @@ impl Barriers {
         }
     }
 
-    /// As [`Self::wait`], for what these nodes have sent.
+    /// Returns when all that these nodes have sent so far has arrived, as far as they answer in time.
     async fn wait_for(&self, coordinator: &ConsistentHashingKvStore, mut nodes: Vec<NodeNumber>) {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let own = coordinator.replica.number;
@@ -85,7 +76,7 @@ impl Barriers {
         };
         let patience = coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
         if timeout(patience, all).await.is_err() {
-            tracing::debug!("a script lists keys without waiting any longer for writes in flight");
+            tracing::debug!("a message is published without waiting any longer for writes in flight");
         }
     }
 
@@ -120,16 +111,10 @@ async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, 
     }
 }
 
-/// Makes a round trip to each peer, and then waits for the hints of the writes that they have refused or missed.
+/// Makes a round trip to each peer.
 async fn wait_for_own_writes(coordinator: &ConsistentHashingKvStore) {
-    let replica = &coordinator.replica;
-    let alive = || peers::alive(coordinator);
     let message = PeerMessage::from(PeerRequest::Heartbeat);
-    FanOut::to_all(&*coordinator.peers, alive(), &message).replies(coordinator.until_suspect()).await;
-    let is_owed_a_hint = replica.watch_present_hints();
-    while alive().any(&is_owed_a_hint) && !is_on(Mutation::BarrierIgnoresHints) {
-        sleep(replica.config.request_timeout() / HINT_CHECK_DIVISOR).await;
-    }
+    FanOut::to_all(&*coordinator.peers, peers::alive(coordinator), &message).replies(coordinator.until_suspect()).await;
 }
 
 /// Sends a request whose loss only costs its time limit.
