@@ -231,7 +231,10 @@ async fn write_beside_a_failed_disk(setup: Setup) {
         assert!(used_bytes <= MEMORY + MEMORY / 4, "{used_bytes} bytes after k{key}");
         cluster.sleep_ms(50).await;
     }
-    assert!(ask(&cluster, 1, "INFO").await.contains("slow_cause:disk"));
+    assert!(ask(&cluster, 1, "READY").await.starts_with("-LOADING"));
+    for &node in &nodes {
+        assert_eq!(ask(&cluster, node, "DBSIZE").await, format!(":{}", KEYS + KEYS / 4), "at node {node}");
+    }
 
     cluster.repair_disks().await;
     let is_current = |key: u64| {
@@ -252,40 +255,6 @@ async fn writes_go_on_while_one_of_three_nodes_has_neither_disk_nor_memory() {
 #[tokio::test(start_paused = true)]
 async fn writes_go_on_while_one_of_five_nodes_has_neither_disk_nor_memory() {
     write_beside_a_failed_disk(setup(5)).await;
-}
-
-/// Three nodes with R = 1. Node 1 has declined most writes of its clients long ago, and its disk works again.
-async fn after_declined_writes(setup: Setup) -> Arc<TestCluster> {
-    let cluster = setup.with(|config| config.read_quorum = 1).start().await;
-    fill(&cluster, 0..KEYS).await;
-    cluster.directory(1).fail_after(Some(0));
-    fill(&cluster, 0..4).await;
-    for key in 0..KEYS {
-        assert_eq!(ask(&cluster, 1, &format!("SET k{key} {}", value(key + 1))).await, "+OK");
-    }
-    cluster.sleep_ms(70_000).await;
-    cluster.repair_disks().await;
-    cluster.sleep_ms(10_000).await;
-    cluster
-}
-
-async fn assert_rewritten(cluster: &TestCluster) {
-    for key in 0..KEYS {
-        assert!(cluster.get(1, &format!("k{key}")).await == ClientReply::value(&value(key + 1)), "k{key}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn clients_see_their_writes_although_their_node_has_not_fetched_what_it_declined() {
-    let cluster = after_declined_writes(setup(3).without_anti_entropy()).await;
-    assert_rewritten(&cluster).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_has_fetched_what_it_declined_reads_on_its_own_again() {
-    let cluster = after_declined_writes(setup(3)).await;
-    cluster.isolate(1);
-    assert_rewritten(&cluster).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,6 +21,7 @@ mod clients;
 mod cold_scenarios;
 mod collections;
 mod combinations;
+mod declining_scenarios;
 mod disk_scenarios;
 mod distant_nodes;
 mod exclusion_scenarios;

@@ -279,6 +279,7 @@ impl ConsistentHashingKvStore {
     ) -> (Version, ReplacedRecord) {
         match record.value {
             Some(_) if !may_ack && self.replica.declines_values() => {
+                self.replica.note_declined(slot);
                 (self.replica.next_id_at(now), ReplacedRecord::default())
             }
             Some(large) if large.len() >= LARGE_BULK_BYTES => {

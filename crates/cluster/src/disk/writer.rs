@@ -34,7 +34,7 @@ pub(crate) struct NodeState<'a> {
     pub(crate) store: &'a LocalKvStore,
     pub(crate) incarnation: Incarnation,
     pub(crate) origin: Origin,
-    /// Whether all slots are in sync. Until then the node's position stays, so an outdated directory stays known as one.
+    /// Whether all slots have been in sync. Until then the node's position stays, so an outdated directory stays known as one.
     pub(crate) is_in_sync: bool,
     pub(crate) now: UnixMs,
     pub(crate) instant: Instant,

@@ -167,7 +167,7 @@ impl Node {
         NodeState {
             store: &replica.store,
             incarnation: replica.incarnation(),
-            is_in_sync: replica.syncing.count() == 0 || is_on(Mutation::SyncingLogsPosition),
+            is_in_sync: !replica.syncing.has_forgotten_any() || is_on(Mutation::SyncingLogsPosition),
             origin: self.history.origin(),
             now: replica.wall.now(),
             instant: Instant::now(),

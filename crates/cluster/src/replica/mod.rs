@@ -93,7 +93,7 @@ pub struct Replica {
     /// When this process began, before it loaded anything.
     pub(crate) started_at: UnixMs,
     clocks: Clocks,
-    /// Slots that are still syncing and so count toward no quorum.
+    /// Slots that are syncing and so count toward no quorum.
     pub syncing: SyncingSlots,
     /// The nodes that requests should not wait for.
     pub slow_nodes: SlowNodes,
@@ -262,6 +262,7 @@ impl Replica {
         self.store.set_replicated();
         self.shared.replace(SharedSlots::new(&topology.ring, self.number));
         self.topology.replace(topology, self.number, command_time);
+        self.syncing.follow_placement(self.replicated_slots());
     }
 
     /// Counts for no slot that has other replicas until it has caught up again. No peer may be served meanwhile.
@@ -271,8 +272,16 @@ impl Replica {
     }
 
     fn restart_syncing(&self, topology: &Topology) {
-        let is_shared = |&slot: &Slot| topology.quorum.replicas > 1 && topology.replicas(slot).contains(self.number);
-        self.syncing.restart(Slot::all().filter(is_shared));
+        self.syncing.restart(Slot::all().filter(|&slot| self.shares(topology, slot)));
+    }
+
+    /// The slots that this node keeps together with others, by the topology that is in force when they are visited.
+    fn replicated_slots(&self) -> impl Iterator<Item = Slot> {
+        Slot::all().filter(|&slot| self.shares(&self.topology, slot))
+    }
+
+    fn shares(&self, topology: &Topology, slot: Slot) -> bool {
+        topology.quorum.replicas > 1 && topology.replicas(slot).contains(self.number)
     }
 
     /// Goes on as a new process, which does not count yet. No operation may be in flight.
@@ -362,22 +371,28 @@ impl Replica {
     }
 
     /// Whether this node stores and fetches no further values, because neither its disk nor its memory can take them.
-    /// It counts toward no write quorum then, so nothing that was acknowledged depends on it. Once this has been true, its
-    /// clients read from a quorum until it has fetched what it lacks.
+    /// It counts toward no write quorum then, so nothing that was acknowledged depends on it.
     #[inline]
     pub(crate) fn declines_values(&self) -> bool {
-        let declines =
-            !self.is_disk_well() && self.working_memory.room().declines_values && !is_on(Mutation::FullNodeTakesValues);
-        if declines {
-            // By then the other replicas have what is declined now.
-            self.lagging_keys.insert_all(Instant::now() + self.config.request_timeout());
-        }
-        declines
+        !self.is_disk_well() && self.working_memory.room().declines_values && !is_on(Mutation::FullNodeTakesValues)
     }
 
-    /// What anti-entropy has to show to be here.
-    pub(crate) fn gaps(&self) -> [&Gap; 2] {
-        [&self.moved_keys, &self.lagging_keys.unlisted]
+    /// Notes that this node has declined a value of `slot`, and so has to catch up before it counts again.
+    #[cold]
+    pub(crate) fn note_declined(&self, slot: Slot) {
+        let may_ack = |&&node: &&NodeNumber| node != self.number && !self.is_peer_syncing(node);
+        let others = self.topology.replicas(slot).iter().filter(may_ack).count();
+        // A write that the others cannot acknowledge leaves no gap. So reads go on when all disks fill up.
+        if others < self.topology.quorum.write.into() || is_on(Mutation::DecliningNodeStaysInSync) {
+            return;
+        }
+        if self.syncing.count() == 0 {
+            tracing::warn!(
+                "neither the disk nor the memory has room for values; this node has to catch up once they have"
+            );
+        }
+        self.peers.entries().for_each(PeerInfo::forget_emptiness);
+        self.syncing.fall_behind(self.replicated_slots());
     }
 
     /// Live keys in the slots whose first replica among `alive` is this node. The sum over all of them counts every key

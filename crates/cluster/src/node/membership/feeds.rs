@@ -46,7 +46,7 @@ pub(super) fn serve_pull(local: &Node, from: NodeNumber, pull: &Pull) -> PeerRep
     if prepared_for != Some(pull.change) || state.change_began() != prepared_for {
         return other_epoch();
     }
-    if local.replica.syncing.count() > 0 || pull.is_final && awaits_transactions(local) {
+    if local.replica.syncing.has_forgotten_any() || pull.is_final && awaits_transactions(local) {
         return PeerReply::Syncing;
     }
     if feeds.get(&from).is_none_or(|open| open.began < pull.feed) {

@@ -147,7 +147,9 @@ pub(super) fn take_step(local: &Node, epoch: u64, step: &Step) -> Status {
     let view = local.membership.view.lock();
     let is_drained = local.replica.topology.is_drained() || is_on(Mutation::SwitchWithoutDraining);
     let stage = match view.stage {
-        _ if local.replica.syncing.count() > 0 => Stage::Syncing,
+        _ if local.replica.syncing.has_forgotten_any() => Stage::Syncing,
+        // A node that has only fallen behind holds up no switch, so it can leave. But it moves no keys.
+        _ if local.replica.syncing.count() > 0 && view.state.former_tags.is_some() => Stage::Syncing,
         Stage::Copied if view.paused_at.is_some() && is_drained => Stage::Drained,
         Stage::Copied if matches!(step, Step::Hold) && longest_use.is_none() => Stage::Held,
         Stage::Copied if longest_use > Some(local.replica.config.request_timeout()) => Stage::Busy,

@@ -118,9 +118,7 @@ impl Pace {
         detector.add(sample, baseline, Instant::now());
         let cause = detector.slowness().map(|slowness| slowness.cause);
         drop(detector);
-        // The copies of a node that declines values are outdated, so it is the last choice for reads and updates.
-        let outdated = self.replica.declines_values().then_some(SlowCause::Disk);
-        self.set_cause(self.replica.number, cause.or(outdated));
+        self.set_cause(self.replica.number, cause);
     }
 
     /// The round trip on the link that `peer` has made to this node; zero if it is unknown.

@@ -130,7 +130,7 @@ impl Persistence {
 
     /// Whether nothing becomes durable until this node has caught up. It has no log, and has discarded records that its files still have.
     pub fn awaits_catch_up(&self) -> bool {
-        self.replica.syncing.count() > 0 && self.disk.as_deref().is_some_and(Disk::keeps_discarded_records)
+        self.replica.syncing.has_forgotten_any() && self.disk.as_deref().is_some_and(Disk::keeps_discarded_records)
     }
 
     /// What the replies to requests that were served since `began` have to wait for, if anything.
@@ -225,9 +225,12 @@ impl Persistence {
         Some(self.disk.as_ref()?.loaded.newest).filter(|&newest| newest != Version::default())
     }
 
-    /// Whether `peer` has had its say about what this node has loaded.
+    /// Whether `peer` has had its say about what this node has loaded, or a catch-up has ended without it.
     pub(super) fn is_directory_checked_with(&self, peer: NodeNumber) -> bool {
-        !self.replica.syncing.is_loaded() || self.peers[peer.as_usize()].has_checked_directory.load(Ordering::Acquire)
+        let syncing = &self.replica.syncing;
+        !syncing.is_loaded()
+            || !syncing.has_forgotten_any()
+            || self.peers[peer.as_usize()].has_checked_directory.load(Ordering::Acquire)
     }
 
     /// Learns from a peer's report how far it has come.

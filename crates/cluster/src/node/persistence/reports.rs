@@ -87,7 +87,7 @@ impl LogReports<'_> {
             let (peer, kept_in) = (self.node.replica.topology.name(node), disk.set_aside());
             tracing::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
             for slots in self.node.replica.shared_with(node).chunks(DISCARDED_AT_ONCE) {
-                for &slot in slots.iter().filter(|&&slot| self.node.replica.syncing.contains(slot)) {
+                for &slot in slots.iter().filter(|&&slot| self.node.replica.syncing.has_forgotten(slot)) {
                     drop(self.node.replica.store.discard(slot, up_to, self.node.replica.wall.now()));
                 }
                 tokio::task::yield_now().await;
@@ -210,7 +210,7 @@ fn report(local: &Node, to: NodeNumber) -> DiskReport {
 /// What [`held_keys`] would show.
 fn slot_content(local: &Node, to: NodeNumber, slot: Slot) -> SlotContent {
     let replica = &local.replica;
-    match replica.syncing.contains(slot) {
+    match replica.syncing.has_forgotten(slot) {
         true if !replica.syncing.is_loaded() => SlotContent::Syncing,
         true if !local.persistence.is_directory_checked_with(to) => SlotContent::Withheld,
         _ if replica.store.record_count(slot) > 0 => SlotContent::Records,
@@ -227,7 +227,7 @@ fn held_keys(
     now: UnixMs,
 ) -> PeerReply {
     let replica = &local.replica;
-    let is_syncing = replica.syncing.contains(page.0);
+    let is_syncing = replica.syncing.has_forgotten(page.0);
     if is_syncing && (!replica.syncing.is_loaded() || merged == replica.incarnation()) {
         return PeerReply::Syncing;
     }

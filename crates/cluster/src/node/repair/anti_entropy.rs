@@ -148,9 +148,7 @@ impl AntiEntropy {
             }
         }
         self.local.repairs.end_round(slots_left);
-        for gap in self.replica.gaps() {
-            gap.close_if(|since| self.has_agreed_after(since));
-        }
+        self.replica.moved_keys.close_if(|since| self.has_agreed_after(since));
         // A node that copies slots may have a value whose tombstone it has yet to fetch.
         if self.local.membership.state().change.is_none() {
             self.gc_tombstones().await;

@@ -1,4 +1,5 @@
-//! Catch-up after a start: fetches what the other replicas hold until every slot is in sync.
+//! Catch-up after a start, or after this node has fallen behind: fetches what the other replicas hold until every slot is
+//! in sync.
 //!
 //! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It asks a replica
 //! which slots have records, compares their lists of versions, and fetches only what is missing or older
@@ -12,7 +13,7 @@ use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
 use ringkv_base::version::Incarnation;
 use ringkv_peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest, SlotContent};
 use smallvec::SmallVec;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use crate::node::{LogReports, Node};
@@ -25,15 +26,31 @@ const RETRY: Duration = Duration::from_millis(100);
 /// For how long slots are fetched before those that are complete begin to count.
 const PORTION: Duration = Duration::from_secs(1);
 
-/// Runs until every slot of this node is in sync.
+/// Catches up now, and anew whenever this node falls behind, until it is dropped.
 pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) {
+    let syncing = &local.replica.syncing;
+    loop {
+        // While writes are being declined, each catch-up would end at once.
+        while syncing.take_setback() {
+            sleep(RETRY).await;
+        }
+        tokio::select! {
+            biased;
+            () = syncing.until_setback() => {}
+            () = catch_up(&local, &peers) => syncing.until_setback().await,
+        }
+    }
+}
+
+/// Runs until every slot of this node is in sync.
+async fn catch_up(local: &Arc<Node>, peers: &Arc<dyn NodeCommunicator>) {
     let replica = &local.replica;
     if replica.syncing.count() == 0 {
         local.repairs.end_sync(local.repairs.sync_progress().ended.unwrap_or_else(|| replica.wall.now()));
         return;
     }
     let began = Instant::now();
-    let mut state = CatchUpState::new(&local, Arc::clone(&peers));
+    let mut state = CatchUpState::new(local, Arc::clone(peers));
     state.wait_for_writes_in_flight(began).await;
     let timeout = replica.config.sync_timeout();
     let (mut awaits_data, mut is_reported) = (replica.config.waits_for_data, false);
@@ -49,7 +66,7 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
         let awaits_upgrade = replica.awaited_upgrade().is_some();
         let changed = !awaits_upgrade && state.round().await;
         // A node that waits to be registered is refused by replicas that are there.
-        if awaits_data || awaits_upgrade || replica.topology.is_paused() {
+        if awaits_data || awaits_upgrade || replica.topology.is_paused() || replica.declines_values() {
             state.progress_at = Instant::now();
         } else if replica.syncing.count() > 0 && timeout.is_some_and(|timeout| state.progress_at.elapsed() >= timeout) {
             state.give_up_waiting();
@@ -116,9 +133,9 @@ impl CatchUpState {
         }
     }
 
-    /// Waits for writes that had an earlier incarnation of this node in their quorum and may still be in flight to
-    /// others. After `request_timeout` they have arrived or failed. There is nothing to wait for if no other replica
-    /// holds anything that counts, as when the whole cluster starts.
+    /// Waits for writes that this node has declined, or an earlier incarnation has acknowledged, and that may still be in
+    /// flight to others. After `request_timeout` they have arrived or failed. There is nothing to wait for if no other
+    /// replica holds anything that counts, as when the whole cluster starts.
     async fn wait_for_writes_in_flight(&mut self, began: Instant) {
         let deadline = began + self.replica.config.request_timeout();
         let replica = Arc::clone(&self.replica);
@@ -252,7 +269,8 @@ impl CatchUpState {
     fn check_in_sync(&self, slot: Slot) {
         let replica = &self.replica;
         let sources = self.others(slot);
-        let needed = replica.topology.quorum.catch_up_quorum();
+        // A slot that has only fallen behind is one of the replicas that it needs.
+        let needed = replica.topology.quorum.catch_up_quorum() - u16::from(!replica.syncing.has_forgotten(slot));
         if is_in_sync(&sources, needed) {
             replica.syncing.set_in_sync(slot);
         }
@@ -263,6 +281,7 @@ impl CatchUpState {
     /// have dialled this one, whose own link comes up later.
     fn has_no_data(&self) -> bool {
         !self.replica.syncing.is_loaded()
+            && self.replica.syncing.has_forgotten_any()
             && self.local.repairs.sync_progress().records_fetched == 0
             && !self.sources.contains(&SourceState::Merged)
     }

@@ -1,14 +1,19 @@
-//! Which slots are in sync since this node started.
+//! Which slots of this node are in sync.
 //!
 //! A restarted node may have acknowledged writes that it no longer holds. If it counted at once, a quorum could miss
 //! them. So each slot counts for nothing (not toward W or R, not as a reply, not for reverts) until this node has
 //! merged the records of so many other replicas that no acknowledged write can be missing.
+//!
+//! A running node that knows that it misses writes *falls behind*, and its slots are syncing again. But it has
+//! *forgotten* nothing that it has acknowledged, so its records still serve as those of one replica in a catch-up.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use ringkv_base::ring::{SLOT_COUNT, Slot};
 use ringkv_base::version::Incarnation;
 use ringkv_peer::SyncState;
+use tokio::sync::Notify;
 
 const WORD_BITS: usize = u64::BITS as usize;
 const WORDS: usize = SLOT_COUNT as usize / WORD_BITS;
@@ -58,65 +63,154 @@ fn are_syncing_at_once(sources: &[SourceState]) -> bool {
     spans().count() <= 1 || last_begin < first_end
 }
 
-/// The slots of this node that are still syncing. Atomics, since every request checks them.
+/// A set of slots that is read without a lock. Its changes must not overlap.
 #[derive(Debug)]
-pub struct SyncingSlots {
+struct SlotSet {
     words: Box<[AtomicU64]>,
     count: AtomicUsize,
+}
+
+impl SlotSet {
+    fn new(slots: &[Slot]) -> Self {
+        let set = Self { words: (0..WORDS).map(|_| AtomicU64::new(0)).collect(), count: AtomicUsize::new(0) };
+        set.replace(slots);
+        set
+    }
+
+    fn replace(&self, slots: &[Slot]) {
+        let mut words = [0_u64; WORDS];
+        for slot in slots {
+            words[slot.as_usize() / WORD_BITS] |= 1 << (slot.as_usize() % WORD_BITS);
+        }
+        for (word, next) in self.words.iter().zip(words) {
+            word.store(next, Ordering::Release);
+        }
+        self.count.store(slots.len(), Ordering::Release);
+    }
+
+    #[inline]
+    fn contains(&self, slot: Slot) -> bool {
+        self.count() > 0
+            && self.words[slot.as_usize() / WORD_BITS].load(Ordering::Acquire) >> (slot.as_usize() % WORD_BITS) & 1 == 1
+    }
+
+    #[inline]
+    fn count(&self) -> usize {
+        self.count.load(Ordering::Acquire)
+    }
+
+    fn remove(&self, slot: Slot) {
+        // The count goes first: once a slot counts, this node must not report [`SyncState::Empty`] any more.
+        if self.contains(slot) {
+            self.count.fetch_sub(1, Ordering::AcqRel);
+            self.words[slot.as_usize() / WORD_BITS].fetch_and(!(1 << (slot.as_usize() % WORD_BITS)), Ordering::AcqRel);
+        }
+    }
+}
+
+/// The slots of this node that are syncing. Every request checks them.
+#[derive(Debug)]
+pub struct SyncingSlots {
+    syncing: SlotSet,
+    /// The syncing slots that have not been in sync since the start, and so may lack writes that this node has acknowledged.
+    forgotten: SlotSet,
     /// How many slots were syncing at the start.
     count_at_start: AtomicUsize,
     /// Whether it has started again with other slots, so that some may have counted before.
     has_restarted: AtomicBool,
     /// Whether the node started with data from its disk.
     is_loaded: bool,
+    /// Whether the node has fallen behind since its catch-up began, which therefore proves nothing. It is locked for each
+    /// change of the slots.
+    has_setback: Mutex<bool>,
+    /// Wakes the catch-up at a setback.
+    setbacks: Notify,
 }
 
 impl SyncingSlots {
     /// Starts with `slots` syncing.
     pub(crate) fn new(slots: impl Iterator<Item = Slot>) -> Self {
-        let mut words = vec![0_u64; WORDS];
-        slots.for_each(|slot| words[slot.as_usize() / WORD_BITS] |= 1 << (slot.as_usize() % WORD_BITS));
-        let count = words.iter().map(|word| word.count_ones() as usize).sum::<usize>();
+        let slots: Vec<Slot> = slots.collect();
         Self {
-            words: words.into_iter().map(AtomicU64::new).collect(),
-            count: AtomicUsize::new(count),
-            count_at_start: AtomicUsize::new(count),
+            syncing: SlotSet::new(&slots),
+            forgotten: SlotSet::new(&slots),
+            count_at_start: AtomicUsize::new(slots.len()),
             has_restarted: AtomicBool::new(false),
             is_loaded: false,
+            has_setback: Mutex::new(false),
+            setbacks: Notify::new(),
         }
     }
 
     /// Starts again with `slots` syncing. Nothing may be served meanwhile.
     pub(crate) fn restart(&self, slots: impl Iterator<Item = Slot>) {
-        let next = Self::new(slots);
+        let slots: Vec<Slot> = slots.collect();
+        let _changing = self.has_setback.lock();
         self.has_restarted.store(true, Ordering::Release);
-        for (word, next) in self.words.iter().zip(&next.words) {
-            word.store(next.load(Ordering::Relaxed), Ordering::Release);
-        }
-        self.count_at_start.store(next.count(), Ordering::Release);
-        self.count.store(next.count(), Ordering::Release);
+        self.count_at_start.store(slots.len(), Ordering::Release);
+        self.forgotten.replace(&slots);
+        self.syncing.replace(&slots);
     }
 
-    /// Whether `slot` is still syncing and so counts for nothing.
+    /// Has `slots`, which are all that this node shares, catch up on what the other replicas are getting now.
+    pub(crate) fn fall_behind(&self, slots: impl Iterator<Item = Slot>) {
+        let mut has_setback = self.has_setback.lock();
+        if !std::mem::replace(&mut *has_setback, true) {
+            self.has_restarted.store(true, Ordering::Release);
+            self.syncing.replace(&slots.collect::<Vec<_>>());
+            self.setbacks.notify_one();
+        }
+    }
+
+    /// Notes that this node shares these `slots` from now on, and has copied them. If it has fallen behind, it stays so.
+    pub(crate) fn follow_placement(&self, slots: impl Iterator<Item = Slot>) {
+        let _changing = self.has_setback.lock();
+        if self.count() > 0 && !self.has_forgotten_any() {
+            self.syncing.replace(&slots.collect::<Vec<_>>());
+        }
+    }
+
+    /// Waits until this node has fallen behind.
+    pub(crate) async fn until_setback(&self) {
+        while !*self.has_setback.lock() {
+            self.setbacks.notified().await;
+        }
+    }
+
+    /// Whether this node has fallen behind since the last call. No slot gets in sync between that and this call.
+    pub(crate) fn take_setback(&self) -> bool {
+        std::mem::take(&mut *self.has_setback.lock())
+    }
+
+    /// Whether `slot` is syncing and so counts for nothing.
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
-        self.count() > 0
-            && self.words[slot.as_usize() / WORD_BITS].load(Ordering::Acquire) >> (slot.as_usize() % WORD_BITS) & 1 == 1
+        self.syncing.contains(slot)
     }
 
-    /// How many slots are still syncing.
+    /// How many slots are syncing.
     #[inline]
     pub fn count(&self) -> usize {
-        self.count.load(Ordering::Acquire)
+        self.syncing.count()
+    }
+
+    /// Whether `slot` may lack writes that this node has acknowledged.
+    pub(crate) fn has_forgotten(&self, slot: Slot) -> bool {
+        self.forgotten.contains(slot)
+    }
+
+    /// Whether any slot may lack writes that this node has acknowledged.
+    pub(crate) fn has_forgotten_any(&self) -> bool {
+        self.forgotten.count() > 0
     }
 
     pub(crate) fn count_at_start(&self) -> usize {
         self.count_at_start.load(Ordering::Acquire)
     }
 
-    /// Whether some slot counts, or none had to catch up.
+    /// Whether some slot has been in sync, or none had to catch up.
     pub(crate) fn has_any_in_sync(&self) -> bool {
-        self.count() < self.count_at_start().max(1)
+        self.forgotten.count() < self.count_at_start().max(1)
     }
 
     /// Notes that the node starts with data, so it is never [`SyncState::Empty`].
@@ -146,13 +240,12 @@ impl SyncingSlots {
         Slot::all().filter(|&slot| self.contains(slot))
     }
 
-    /// Marks `slot` as in sync, so that it counts from now on. Called by one task only.
+    /// Marks `slot` as in sync, so that it counts from now on, unless this node has fallen behind meanwhile.
     pub fn set_in_sync(&self, slot: Slot) {
-        let bit = 1 << (slot.as_usize() % WORD_BITS);
-        // The count goes first: once a slot counts, this node must not report [`SyncState::Empty`] any more.
-        if self.words[slot.as_usize() / WORD_BITS].load(Ordering::Acquire) & bit != 0 {
-            self.count.fetch_sub(1, Ordering::AcqRel);
-            self.words[slot.as_usize() / WORD_BITS].fetch_and(!bit, Ordering::AcqRel);
+        let has_setback = self.has_setback.lock();
+        if !*has_setback {
+            self.forgotten.remove(slot);
+            self.syncing.remove(slot);
         }
     }
 }
@@ -203,5 +296,19 @@ mod tests {
             syncing.set_in_sync(slot);
         }
         assert_eq!(syncing.state(), SyncState::InSync);
+    }
+
+    #[test]
+    fn a_node_that_falls_behind_forgets_nothing_and_needs_a_new_catch_up() {
+        let [counted, waiting] = [5, 64].map(|number| Slot::new(number).unwrap());
+        let syncing = SyncingSlots::new([counted, waiting].into_iter());
+        syncing.set_in_sync(counted);
+        syncing.fall_behind([counted, waiting].into_iter());
+        syncing.set_in_sync(waiting);
+        assert_eq!((syncing.count(), syncing.state()), (2, SyncState::Syncing));
+        assert!(!syncing.has_forgotten(counted) && syncing.has_forgotten(waiting));
+        assert!(syncing.take_setback() && !syncing.take_setback());
+        syncing.set_in_sync(waiting);
+        assert!(syncing.contains(counted) && !syncing.contains(waiting) && !syncing.has_forgotten_any());
     }
 }

@@ -25,7 +25,8 @@ impl Replica {
         now: UnixMs,
         out: &mut Vec<u8>,
     ) -> Option<LargeRecord> {
-        if !self.may_serve_reads(slot) {
+        // A slot that has only fallen behind is still a source for repairs, which ask for whole trees.
+        if !self.may_serve_reads(slot) && (trees != Trees::Whole || self.syncing.has_forgotten(slot)) {
             PeerReply::Syncing.encode(out);
             return None;
         }

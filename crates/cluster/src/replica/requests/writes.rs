@@ -101,13 +101,20 @@ impl Replica {
         // Checked before the write: a slot knows the promises of an earlier incarnation only once it is in sync.
         let may_ack = self.may_ack(slot);
         if !may_ack && !is_delete && self.declines_values() {
-            return declined();
+            return self.decline(slot);
         }
         match write(&self.store) {
             WriteResult::Applied { .. } if may_ack && self.defers_ack(key, version) => PeerReply::Unstable(version),
             WriteResult::Stale(newer) if self.may_be_adopted(slot, version) => PeerReply::Promised(newer),
             written => write_reply(written, may_ack, is_delete),
         }
+    }
+
+    /// Refuses a value of `slot`, since this node [declines values](Self::declines_values).
+    #[cold]
+    fn decline(&self, slot: Slot) -> PeerReply {
+        self.note_declined(slot);
+        PeerReply::Refused("a replica has no memory left, and its disk takes no writes".to_owned())
     }
 
     /// Whether an update may have built on a write that comes too late here, and that it has found on another replica. Then
@@ -135,10 +142,10 @@ impl Replica {
         if let Err(refusal) = self.observe_version(version, record.expires_at, now) {
             return refusal;
         }
-        if record.value.is_some() && self.declines_values() {
-            return declined();
-        }
         let slot = Slot::of_key(record.key);
+        if record.value.is_some() && self.declines_values() {
+            return self.decline(slot);
+        }
         let received = record.value.map(|value| match value.format {
             Format::Summary => self.summarized_value(slot, record.key, version),
             _ => ReceivedValue::of(value, &[]),
@@ -181,7 +188,7 @@ impl Replica {
     }
 
     pub(crate) fn keys(&self, slot: Slot, from: u32, now: UnixMs) -> PeerReply {
-        match self.syncing.contains(slot) {
+        match self.syncing.has_forgotten(slot) {
             // `SYNCING` would say that there is nothing to fetch.
             true if self.syncing.is_loaded() => {
                 PeerReply::Refused("LOADING this node has not caught up yet".to_owned())
@@ -193,12 +200,6 @@ impl Replica {
             }
         }
     }
-}
-
-/// The reply of a replica that [declines values](Replica::declines_values).
-#[cold]
-fn declined() -> PeerReply {
-    PeerReply::Refused("a replica has no memory left, and its disk takes no writes".to_owned())
 }
 
 /// The reply of a replica to a fresh write.

@@ -12,9 +12,6 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
-use tokio::time::Instant;
-
-use crate::replica::repair::gap::Gap;
 
 /// With more keys than this, or bytes of keys, all keys count as lagging for `request_timeout`.
 const KEYS_MAX: usize = 1 << 14;
@@ -27,8 +24,6 @@ const TIMEOUTS_MAX: u64 = 60;
 pub(in crate::replica) struct LaggingKeys {
     may_exist: AtomicBool,
     table: Mutex<Table>,
-    /// While it is open, all keys lag.
-    pub(in crate::replica) unlisted: Gap,
 }
 
 #[derive(Default)]
@@ -55,15 +50,6 @@ impl LaggingKeys {
         self.may_exist.store(true, Ordering::Release);
     }
 
-    /// Notes that any key may lag, until anti-entropy has found the replicas equal after this time.
-    #[cold]
-    pub(in crate::replica) fn insert_all(&self, since: Instant) {
-        // A sweep must not take the mark back.
-        let _table = self.table.lock();
-        self.unlisted.open(since);
-        self.may_exist.store(true, Ordering::Release);
-    }
-
     /// Whether any key may lag.
     #[inline]
     pub(super) fn may_exist(&self) -> bool {
@@ -75,7 +61,7 @@ impl LaggingKeys {
         let table = self.table.lock();
         let (has_overflowed, expected) = (table.overflowed_at.is_some(), table.keys.get(key).copied());
         drop(table);
-        has_overflowed || self.unlisted.is_open() || expected.is_some_and(|(version, _)| !has_reached(version))
+        has_overflowed || expected.is_some_and(|(version, _)| !has_reached(version))
     }
 
     /// Drops the entries of the keys that have reached their versions, and those that are too old.
@@ -91,7 +77,7 @@ impl LaggingKeys {
         table.keys.shrink_to_fit();
         table.bytes = table.keys.keys().map(Bytes::len).sum();
         table.overflowed_at = table.overflowed_at.filter(|&at| is_recent(at, 1));
-        let may_exist = !table.keys.is_empty() || table.overflowed_at.is_some() || self.unlisted.is_open();
+        let may_exist = !table.keys.is_empty() || table.overflowed_at.is_some();
         self.may_exist.store(may_exist, Ordering::Release);
     }
 }

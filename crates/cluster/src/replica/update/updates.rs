@@ -313,6 +313,9 @@ impl Replica {
     #[cold]
     pub(super) fn refuse(&self, key: &[u8], (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
         let slot = Slot::of_key(key);
+        if self.declines_values() {
+            self.note_declined(slot);
+        }
         let write = UpdateWrite { slot, record: Record::new(key, None, None), base, entry: &[] };
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
     }

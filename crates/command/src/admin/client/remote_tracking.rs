@@ -4,7 +4,7 @@
 //! replica that has served a read reports the next change of its copy, however far behind the others it is.
 //!
 //! A node that cannot be sure to have heard of all changes invalidates all keys: when a peer stops answering, when it answers
-//! again or with another lease, and when slots have moved.
+//! again or with another lease, when slots have moved, and again and again while it catches up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,7 @@ async fn keep_watching(server: &Server) {
         if is_watching {
             renew_leases(server).await;
         }
-        if has_moved && (is_watching || was_watching) {
+        if has_moved && (is_watching || was_watching) || replica.syncing.count() > 0 {
             observers.tracking.invalidate_all();
         }
         was_watching = is_watching;

@@ -237,7 +237,7 @@ impl KeyWrite {
     /// Stores the write, which is acknowledged, in this node's own replica, or else has the key repaired.
     pub(in crate::coordinator) fn copy_to(&self, replica: &Replica, now: UnixMs) {
         if self.value.is_some() && replica.declines_values() {
-            return;
+            return replica.note_declined(self.slot);
         }
         match replica.store.copy(self.slot, self.local().record, self.ballot, now) {
             CopyResult::Newest | CopyResult::Older(_) => {}

@@ -1,7 +1,7 @@
 //! What a node does when a handshake tells it of higher horizons. No repair runs meanwhile, and no handshake succeeds.
 
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::ring::NodeNumber;
+use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::version::Version;
 use ringkv_peer::{Horizons, LinkState, NodeCommunicator};
 use tokio::task::yield_now;
@@ -92,7 +92,7 @@ async fn pause(replica: &Replica) {
 async fn discard_syncing_slots(replica: &Replica, up_to: Version) -> usize {
     let mut total = 0;
     let mut work = 0;
-    for slot in replica.syncing.iter() {
+    for slot in Slot::all().filter(|&slot| replica.syncing.has_forgotten(slot)) {
         replica.store.note_dropped_tombstones(slot, up_to);
         let dropped = replica.store.discard(slot, up_to, replica.wall.now());
         total += dropped.records();

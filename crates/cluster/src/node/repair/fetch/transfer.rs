@@ -56,7 +56,9 @@ impl Fetcher {
         let mut in_flight = VecDeque::new();
         loop {
             while plan.has_requests() && self.in_flight.has_room() && Instant::now() >= self.throttled_until {
-                if local.memory.wake_cooling() || self.replica.declines_values() {
+                // Lists take no room, so a node that turns out to lack no value catches up without any.
+                let wants_values = || plan.wanted.iter().any(|record| !record.listed.is_gone);
+                if local.memory.wake_cooling() || self.replica.declines_values() && wants_values() {
                     self.throttled_until = Instant::now() + POLL_INTERVAL;
                     break;
                 }
