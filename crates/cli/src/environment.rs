@@ -122,7 +122,10 @@ fn needs_serve_arguments(cli: &Cli) -> bool {
 }
 
 fn parse_by(command: Command, words: &[OsString]) -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches(&command.try_get_matches_from(words)?)
+    let matches = command.try_get_matches_from(words)?;
+    let cli = Cli::from_arg_matches(&matches)?;
+    super::ignored_flags::refuse(&cli, &matches)?;
+    Ok(cli)
 }
 
 /// `command`, changed to ignore variables that are empty or stray, or that describe a service.

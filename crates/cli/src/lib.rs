@@ -21,6 +21,7 @@ mod connection;
 mod environment;
 #[cfg(any(fuzzing, debug_assertions))]
 pub mod fuzzing;
+mod ignored_flags;
 mod init;
 mod join;
 mod manual;

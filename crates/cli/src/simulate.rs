@@ -51,6 +51,7 @@ memory, build   what a node keeps of the ring, and the time to compute it; looku
 
 /// Which rings to simulate.
 #[derive(Args, Debug)]
+#[group(conflicts_with_all = ["keys", "addresses", "from_file"])]
 pub(crate) struct SimulateArguments {
     /// Show instead how rings of many sizes would share out the slots, and what they would cost; reads no file
     #[arg(long)]

@@ -24,10 +24,11 @@ pub(crate) struct TagsArguments {
     #[arg(long, requires = "action")]
     dry_run: bool,
     /// Refuse the change if its pause is expected to be longer [default: 3]
-    #[arg(long, value_name = "SECONDS", value_parser = |text: &str| text.strip_suffix('s').unwrap_or(text).parse::<u32>())]
+    #[arg(long, value_name = "SECONDS", requires = "action",
+          value_parser = |text: &str| text.strip_suffix('s').unwrap_or(text).parse::<u32>())]
     max_pause: Option<u32>,
     /// Even if that takes a node above its maxmemory
-    #[arg(long)]
+    #[arg(long, requires = "action")]
     anyway: bool,
     #[command(flatten)]
     cluster: ChangeArguments,

@@ -77,6 +77,10 @@ fn an_overwritten_prefix_is_found_and_put_back_beside_other_clients() {
     ] {
         dry_run.expect(0, line);
     }
+    for flags in ["--dry-run".to_owned(), format!("--changed-until {bad}")] {
+        let whole = format!("restore --from {} --at {good} --flush-target {flags}", store.path().display());
+        Transfer::start(&whole, port).expect(2, "needs --match");
+    }
     restore(&only_mistake).expect(1, "add --yes");
     assert_eq!(users_with(port, "bad"), USERS - 1);
 

@@ -16,11 +16,16 @@ struct Checked {
 }
 
 impl CheckArguments {
+    /// Whether nodes are checked, and not a file.
+    pub(super) fn is_about_running_nodes(&self) -> bool {
+        self.running || !self.addresses.is_empty()
+    }
+
     /// Returns the exit code. `serve` outranks a file, as for a node.
     pub(super) fn run(&self, config: Option<&Path>, default: &Path, serve: ServeArguments) -> Result<u8, Failure> {
         let named = self.file.as_deref().or(config);
         let file = named.unwrap_or(default);
-        let checked = if self.running || !self.addresses.is_empty() {
+        let checked = if self.is_about_running_nodes() {
             let config = if self.addresses.is_empty() { Some(file) } else { named };
             cluster::check(&self.login.seeds(&self.addresses, config)?, &self.login.resolve(config)?)?
         } else if self.file.is_some() && file.extension() != Some("toml".as_ref()) {

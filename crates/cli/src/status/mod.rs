@@ -52,7 +52,8 @@ pub(crate) struct StatusArguments {
     #[arg(long, value_names = ["ready", "SECONDS"], num_args = 1..=2, conflicts_with_all = ["watch", "json"])]
     pub(crate) wait: Option<Vec<String>>,
     /// With --wait stoppable: wait so many seconds more, in which clients can move to other nodes
-    #[arg(long, value_name = "SECONDS", requires = "wait", value_parser = clap::value_parser!(u64).range(0..=3600))]
+    #[arg(long, value_name = "SECONDS", requires = "wait", conflicts_with_all = ["watch", "json", "ready"],
+          value_parser = clap::value_parser!(u64).range(0..=3600))]
     pub(crate) drain: Option<u64>,
     /// Ask the node of this machine alone whether clients should be sent to it, and exit with 0 if so, else with 1 and the
     /// reason: for probes such as those of Kubernetes. The node is found by --addr, or as it was started itself: by --config

@@ -91,13 +91,13 @@ pub(crate) struct ImportArguments {
     #[arg(long, value_name = "FILE", conflicts_with = "path", requires = "from_key")]
     from_cert: Option<PathBuf>,
     /// The private key of --from-cert
-    #[arg(long, value_name = "FILE", requires = "from_cert")]
+    #[arg(long, value_name = "FILE", conflicts_with = "path", requires = "from_cert")]
     from_key: Option<PathBuf>,
     /// The name that the certificate of --from must have [default: the host of its address]
     #[arg(long, value_name = "NAME", conflicts_with = "path")]
     from_sni: Option<String>,
     /// Trust every certificate that --from-cacert has signed, whatever name it has, and also one without subjectAltName
-    #[arg(long, requires = "from_cacert")]
+    #[arg(long, conflicts_with = "path", requires = "from_cacert")]
     from_any_name: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArguments,
@@ -147,6 +147,10 @@ impl ServerLogin {
     }
 }
 
+/// The arguments of an export to a running server, which those for a file exclude.
+const FOLLOWING: [&str; 7] =
+    ["follow", "flush_target", "follow_cacert", "follow_cert", "follow_key", "follow_sni", "follow_any_name"];
+
 /// Arguments of `ringkv export`.
 #[derive(Args, Debug)]
 pub(crate) struct ExportArguments {
@@ -160,10 +164,10 @@ pub(crate) struct ExportArguments {
     #[arg(long, value_name = "old|new", value_parser = stream_format)]
     pub(super) stream_format: Option<StreamFormat>,
     /// How long writers may wait while the snapshot begins. With 0, the keys are read at different moments
-    #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS, conflicts_with = "follow")]
+    #[arg(long, value_name = "MILLISECONDS", default_value = DEFAULT_PAUSE_MS, conflicts_with_all = FOLLOWING)]
     pub(super) max_pause: u32,
     /// Exit with 0 also if the keys could not be read at one moment, so that the file may have parts of transactions
-    #[arg(long, conflicts_with = "follow")]
+    #[arg(long, conflicts_with_all = FOLLOWING)]
     pub(super) allow_inconsistent: bool,
     #[arg(
         long,

@@ -30,10 +30,10 @@ use crate::{Failure, print};
 use setup::Setup;
 use store::Store;
 
-pub(crate) use arguments::{BackupArguments, RestoreArguments};
+pub(crate) use arguments::BackupArguments;
 pub use continuous::chain;
 pub use restore::command_to_restore_rules;
-pub(crate) use restore::restore;
+pub(crate) use restore::{RestoreArguments, restore};
 pub(super) use store::is_note;
 
 /// How often a backup begins whose snapshot is lost.

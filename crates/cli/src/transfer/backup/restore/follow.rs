@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::arguments::{Filling, IfUsed};
 use super::check::{Check, Way};
 use super::points::{Backups, END_OF_TIME, Point};
 use super::position::Position;
 use super::route::{Rejections, Route};
 use super::standby::Standby;
-use crate::transfer::backup::RestoreArguments;
 use crate::transfer::backup::names::show_time;
 use crate::transfer::backup::store::Store;
 use crate::transfer::client::{Client, Target};
@@ -44,26 +44,23 @@ struct Follower<'a> {
     rejections: Rejections,
 }
 
-pub(super) fn run(
-    target: &Target,
-    store: &Store,
-    arguments: &RestoreArguments,
-    is_locked: bool,
-) -> Result<(), Failure> {
+pub(super) fn run(target: &Target, store: &Store, filling: Filling, is_locked: bool) -> Result<(), Failure> {
     // A wrong store shows before the cluster is locked.
     store.list()?;
-    let (warnings, with_setup) = (Warnings::default(), !arguments.only_data);
-    let check = Check::new(target, arguments, &warnings)?;
+    let warnings = Warnings::default();
+    let with_setup = filling.with_setup;
+    let flushes = filling.if_used == IfUsed::Flush;
+    let check = Check::new(target, filling, &warnings)?;
     let mut follower =
         Follower { store, with_setup, warnings: &warnings, check, next: None, rejections: Rejections::default() };
     let mut first = if is_locked { None } else { follower.first_route(&mut target.connect()?)? };
-    if arguments.flush_target && !is_locked && first.is_none() {
+    if flushes && !is_locked && first.is_none() {
         return Err(failure(format!("{store} has no sound backup yet, so the cluster was not made a standby")));
     }
     let is_stopping = Arc::new(AtomicBool::new(false));
     watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
     let mut standby = Standby::lock(target, None, with_setup)?;
-    if !is_locked || arguments.flush_target {
+    if !is_locked || flushes {
         standby.forget_files()?;
     }
     let mut progress = Progress::new();

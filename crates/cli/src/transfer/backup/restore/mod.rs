@@ -1,8 +1,9 @@
 //! `ringkv restore`: fills a cluster from a backup. The cluster notes that, so the command may be repeated.
 //!
-//! A whole backup is added to an empty cluster as an import would add it, which nodes of any release can do. All else locks the cluster.
+//! A whole backup is added to an empty cluster as an import would add it. All else locks the cluster.
 //! Either way, `check/` first finds out whether the cluster can take the backup. `--match` takes neither way, but that of `partial/`.
 
+mod arguments;
 mod changes;
 mod check;
 mod fingerprint;
@@ -19,6 +20,7 @@ mod rules;
 mod settings;
 mod standby;
 
+pub(crate) use arguments::RestoreArguments;
 pub use rules::command_to_restore_rules;
 
 use std::path::Path;
@@ -27,17 +29,18 @@ use ringkv_base::time::UnixMs;
 
 use super::names::{Name, Series, show_time};
 use super::store::Store;
-use super::{RestoreArguments, file, info_field, report, state};
+use super::{file, info_field, report, state};
 use crate::transfer::capture::Capture;
 use crate::transfer::client::{Client, Target};
 use crate::transfer::durability::Durability;
 use crate::transfer::eviction::EvictionCounts;
 use crate::transfer::files::Files;
-use crate::transfer::loader::{Loader, Mode};
+use crate::transfer::loader::{self, Loader};
 use crate::transfer::progress::Warnings;
 use crate::transfer::summary::keys;
 use crate::transfer::{failure, import, reason_of, scan, with_advice};
 use crate::{Failure, print};
+use arguments::{Choice, Filling, IfUsed, Mode, PutBack};
 use check::{Check, Way};
 use members::wait_for_members;
 use pattern::Pattern;
@@ -79,43 +82,89 @@ fn next_step<'a>(noted: Noted<'a>, has_keys: bool, name: Option<&'a str>, if_new
 }
 
 pub(crate) fn restore(arguments: &RestoreArguments, config: Option<&Path>) -> Result<(), Failure> {
+    let mode = arguments.mode()?;
     let store = Store::new(arguments.from.as_deref(), arguments.remote.as_deref())?;
-    let pattern = arguments.pattern.as_deref().map(Pattern::new);
-    if arguments.list {
-        return print(&list::text(&Backups::list(&store)?, arguments.name.as_deref(), arguments.at, pattern)?);
-    }
-    let target = arguments.cluster.target(config)?;
-    wait_for_members(&target, arguments.nodes)?;
-    let mut cluster = target.connect()?;
-    let state = info_field(&mut cluster, "persistence", "restore_state")?;
-    let begun = info_field(&mut cluster, "persistence", "restore_name")?;
-    let is_locked = info_field(&mut cluster, "persistence", "restore_locked")?.is_some();
-    let noted = begun.as_deref().map_or(if state.is_some() { Noted::Done } else { Noted::Nothing }, Noted::Running);
-    let restore = Restore { arguments, target: &target, store: &store, warnings: Warnings::default() };
-    if let Some(pattern) = pattern {
-        return restore.put_back(pattern, is_locked);
-    }
-    let has_keys = !is_locked && count_keys(&mut cluster)? > 0;
-    if arguments.follow {
-        let has_served = has_keys || !is_locked && has_taken_over(&mut cluster, &store)?;
-        if has_served && arguments.if_new {
-            return print("The cluster is not made a standby, since it has keys or has taken over\n");
+    let target = |members| {
+        let target = arguments.cluster.target(config)?;
+        wait_for_members(&target, members).map(|()| target)
+    };
+    match mode {
+        Mode::List { choice, pattern } => {
+            let pattern = pattern.as_deref().map(Pattern::new);
+            print(&list::text(&Backups::list(&store)?, choice.name.as_deref(), choice.at, pattern)?)
         }
-        check_may_follow(&mut cluster, &store, noted, has_served, arguments.flush_target)?;
-        return follow::run(&target, &store, arguments, is_locked);
+        Mode::PutBack(wanted) => put_back(&target(wanted.members)?, &store, &wanted),
+        Mode::Follow(filling) => make_standby(&target(filling.members)?, &store, filling),
+        Mode::Fill { choice, filling } => fill(&target(filling.members)?, &store, &choice, filling),
     }
-    if is_locked || arguments.flush_target {
-        let backup = restore.run(&mut cluster, arguments.name.as_deref(), is_locked)?;
+}
+
+/// What the cluster says of the restores before this one.
+struct Earlier {
+    has_begun: bool,
+    /// The backup of a restore that has not ended.
+    unfinished: Option<String>,
+    is_locked: bool,
+}
+
+impl Earlier {
+    fn of(cluster: &mut Client) -> Result<Self, Failure> {
+        Ok(Self {
+            has_begun: info_field(cluster, "persistence", "restore_state")?.is_some(),
+            unfinished: info_field(cluster, "persistence", "restore_name")?,
+            is_locked: info_field(cluster, "persistence", "restore_locked")?.is_some(),
+        })
+    }
+
+    fn noted(&self) -> Noted<'_> {
+        match &self.unfinished {
+            Some(name) => Noted::Running(name),
+            None if self.has_begun => Noted::Done,
+            None => Noted::Nothing,
+        }
+    }
+}
+
+fn put_back(target: &Target, store: &Store, wanted: &PutBack) -> Result<(), Failure> {
+    if Earlier::of(&mut target.connect()?)?.is_locked {
+        return Err(failure("the cluster is a standby, or a restore is under way; --match needs one that serves"));
+    }
+    let routes = Routes { store, with_setup: false, warnings: &Warnings::default() };
+    let route = routes.find(wanted.choice.name.as_deref(), wanted.choice.at, &Position::default())?;
+    let onward = wanted.changed_until.map(|until| routes.find(None, Some(until), &Position::after(&route)));
+    partial::run(target, Pattern::new(&wanted.pattern), (&route, onward.transpose()?.as_ref()), wanted.consent)
+}
+
+fn make_standby(target: &Target, store: &Store, filling: Filling) -> Result<(), Failure> {
+    let mut cluster = target.connect()?;
+    let earlier = Earlier::of(&mut cluster)?;
+    let has_served = !earlier.is_locked && (count_keys(&mut cluster)? > 0 || has_taken_over(&mut cluster, store)?);
+    if has_served && filling.if_used == IfUsed::Skip {
+        return print("The cluster is not made a standby, since it has keys or has taken over\n");
+    }
+    check_may_follow(&mut cluster, store, earlier.noted(), has_served, filling.if_used == IfUsed::Flush)?;
+    follow::run(target, store, filling, earlier.is_locked)
+}
+
+fn fill(target: &Target, store: &Store, choice: &Choice, filling: Filling) -> Result<(), Failure> {
+    let mut cluster = target.connect()?;
+    let earlier = Earlier::of(&mut cluster)?;
+    let name = choice.name.as_deref();
+    let restore = Restore { target, store, at: choice.at, filling, warnings: Warnings::default() };
+    if earlier.is_locked || filling.if_used == IfUsed::Flush {
+        let backup = restore.run(&mut cluster, name, earlier.is_locked)?;
         // A restore that runs to its end would have noted its backup, so this was a standby.
-        if is_locked
-            && begun.is_none()
+        if earlier.is_locked
+            && earlier.unfinished.is_none()
             && let Err(failure) = store.note_takeover(&backup)
         {
             Warnings::last(format!("the former cluster will not learn of this takeover: {}", reason_of(&failure)));
         }
         return Ok(());
     }
-    match (next_step(noted, has_keys, arguments.name.as_deref(), arguments.if_new), noted) {
+    let has_keys = count_keys(&mut cluster)? > 0;
+    let noted = earlier.noted();
+    match (next_step(noted, has_keys, name, filling.if_used == IfUsed::Skip), noted) {
         (Step::Restore(name), _) => restore.run(&mut cluster, name, false).map(drop),
         (Step::Skip, _) => {
             report(&mut cluster, &[b"RESTORED"])?;
@@ -177,11 +226,46 @@ fn check_may_follow(
     Err(failure(format!("the cluster cannot be a standby, since {reason}")))
 }
 
+/// Finds the files of a moment.
+struct Routes<'a> {
+    store: &'a Store,
+    with_setup: bool,
+    warnings: &'a Warnings,
+}
+
+impl Routes<'_> {
+    /// The route from `position` to the last moment up to `at`, in the backup with this name.
+    fn find(&self, name: Option<&str>, at: Option<UnixMs>, position: &Position) -> Result<Route, Failure> {
+        let unsound = |failure| with_advice(failure, "Nothing of it was restored. Choose another backup with --name.");
+        if at.is_none()
+            && let Some((directory, own_name)) = self.single_backup(name)
+        {
+            return Route::of_directory(directory, own_name, self.with_setup);
+        }
+        let backups = Backups::list(self.store)?;
+        let point = backups.choose(name, at, position.series(), self.warnings)?;
+        let route = position.route_to(&backups, &point, self.with_setup, &Rejections::default()).map_err(unsound)?;
+        route.require(self.store, &point, at).map(|()| route)
+    }
+
+    /// The directory of a backup without `--keep`, if the store is one, and a name for it.
+    fn single_backup(&self, name: Option<&str>) -> Option<(&Path, Name)> {
+        let Store::Directory(directory) = self.store else { return None };
+        let age =
+            directory.join(file::NAME).metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        let own = Name::new(UnixMs(age.as_millis().try_into().ok()?), Series::Cluster(0))?;
+        let is_meant =
+            name.is_none_or(|name| name == own.to_string()) && self.store.list().is_ok_and(|all| all.is_empty());
+        is_meant.then_some((directory.as_path(), own))
+    }
+}
+
 /// A restore that runs to its end.
 struct Restore<'a> {
-    arguments: &'a RestoreArguments,
     target: &'a Target,
     store: &'a Store,
+    at: Option<UnixMs>,
+    filling: Filling,
     warnings: Warnings,
 }
 
@@ -191,16 +275,16 @@ impl Restore<'_> {
         let position = if is_locked { Position::of(cluster)? } else { Position::default() };
         let route = self.route(name, &position)?;
         let backup = route.backup.clone();
-        let needs_lock = is_locked || self.arguments.flush_target || !route.increments.is_empty();
+        let needs_lock = is_locked || self.filling.if_used == IfUsed::Flush || !route.increments.is_empty();
         let way = if needs_lock { Way::Locked } else { Way::Import };
-        let mut check = Check::new(self.target, self.arguments, &self.warnings)?;
+        let mut check = Check::new(self.target, self.filling, &self.warnings)?;
         check.run(cluster, &route, &position, way).map_err(|failure| with_advice(failure, UNCHANGED))?;
         let evictions = EvictionCounts::of(self.target)?;
         let has_evicted = match way {
             Way::Locked => self.replace(name, (route, &position), &mut check)?,
             Way::Import => self.import(cluster, &route).map(|()| false)?,
         };
-        if !self.arguments.only_data {
+        if self.filling.with_setup {
             print(&state::left_out())?;
         }
         self.warnings.repeat();
@@ -213,26 +297,6 @@ impl Restore<'_> {
         Ok(backup)
     }
 
-    /// Puts only the keys back that match.
-    fn put_back(&self, pattern: Pattern<'_>, is_locked: bool) -> Result<(), Failure> {
-        let &RestoreArguments { ref name, at, changed_until, dry_run, yes, .. } = self.arguments;
-        if is_locked {
-            return Err(failure("the cluster is a standby, or a restore is under way; --match needs one that serves"));
-        }
-        if changed_until.is_some_and(|until| Some(until) <= at) {
-            return Err(Failure::usage_error("ringkv: --changed-until has to be later than --at".to_owned()));
-        }
-        let route = self.route(name.as_deref(), &Position::default())?;
-        let onward =
-            changed_until.map(|until| self.route_until(None, Some(until), &Position::after(&route))).transpose()?;
-        let consent = match (dry_run, yes) {
-            (true, _) => partial::Consent::DryRun,
-            (_, true) => partial::Consent::Given,
-            _ => partial::Consent::Asked,
-        };
-        partial::run(self.target, pattern, (&route, onward.as_ref()), consent)
-    }
-
     /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has loaded a base.
     fn replace(
         &self,
@@ -240,7 +304,7 @@ impl Restore<'_> {
         (mut route, position): (Route, &Position),
         check: &mut Check<'_>,
     ) -> Result<bool, Failure> {
-        let mut standby = Standby::lock(self.target, Some(&route.backup), !self.arguments.only_data)?;
+        let mut standby = Standby::lock(self.target, Some(&route.backup), self.filling.with_setup)?;
         if route.base.is_none() {
             // A follower has gone on until now.
             if standby.position != *position {
@@ -259,30 +323,8 @@ impl Restore<'_> {
     }
 
     fn route(&self, name: Option<&str>, position: &Position) -> Result<Route, Failure> {
-        self.route_until(name, self.arguments.at, position)
-    }
-
-    fn route_until(&self, name: Option<&str>, at: Option<UnixMs>, position: &Position) -> Result<Route, Failure> {
-        let only_data = self.arguments.only_data || self.arguments.pattern.is_some();
-        let unsound = |failure| with_advice(failure, "Nothing of it was restored. Choose another backup with --name.");
-        if let Some((directory, own_name)) = self.single_backup(name) {
-            return Route::of_directory(directory, own_name, !only_data);
-        }
-        let backups = Backups::list(self.store)?;
-        let point = backups.choose(name, at, position.series(), &self.warnings)?;
-        let route = position.route_to(&backups, &point, !only_data, &Rejections::default()).map_err(unsound)?;
-        route.require(self.store, &point, at).map(|()| route)
-    }
-
-    /// The directory of a backup without `--keep`, if `--from` is one, and a name for it.
-    fn single_backup(&self, name: Option<&str>) -> Option<(&Path, Name)> {
-        let directory = self.arguments.from.as_deref().filter(|_| self.arguments.at.is_none())?;
-        let age =
-            directory.join(file::NAME).metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-        let own = Name::new(UnixMs(age.as_millis().try_into().ok()?), Series::Cluster(0))?;
-        let is_meant =
-            name.is_none_or(|name| name == own.to_string()) && self.store.list().is_ok_and(|all| all.is_empty());
-        is_meant.then_some((directory, own))
+        let routes = Routes { store: self.store, with_setup: self.filling.with_setup, warnings: &self.warnings };
+        routes.find(name, self.at, position)
     }
 
     fn import(&self, cluster: &mut Client, route: &Route) -> Result<(), Failure> {
@@ -292,7 +334,7 @@ impl Restore<'_> {
         let mut durability = Durability::watch(self.target)?;
         report(cluster, &[b"RESTORING", route.backup.to_string().as_bytes()])?;
         let mut due_settings = Settings::new();
-        if !self.arguments.only_data {
+        if self.filling.with_setup {
             let (setup, own) = (definitions.setup.as_ref(), settings::own_of(cluster)?);
             due_settings = settings::apply(cluster, setup, own.as_ref(), &self.warnings)?;
             if let Some(wanted) = setup.and_then(|setup| setup.hash_tags.as_ref()) {
@@ -300,7 +342,7 @@ impl Restore<'_> {
             }
         }
         let files = Files::find(&base.path, &self.warnings)?;
-        let mut loader = Loader::new(self.target.connect()?, Mode::Keep, false)?;
+        let mut loader = Loader::new(self.target.connect()?, loader::Mode::Keep, false)?;
         // Nodes take a moment to move values to their disks.
         loader.cluster.waits_for_memory = true;
         import::load_durably(&files, &mut loader, &mut durability, (0, base.keys))

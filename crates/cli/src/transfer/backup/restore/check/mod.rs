@@ -9,13 +9,13 @@ mod keys;
 mod permissions;
 mod room;
 
+use super::arguments::Filling;
 use super::groups::Group;
 use super::position::Position;
 use super::route::Route;
 use super::rules;
 use super::settings::{self, Settings};
 use crate::Failure;
-use crate::transfer::backup::RestoreArguments;
 use crate::transfer::backup::setup::{Setup, rules_of};
 use crate::transfer::client::{Client, Target};
 use crate::transfer::failure;
@@ -35,19 +35,15 @@ use room::{Forecast, PresentKeys};
 pub(super) struct Check<'a> {
     /// It has the addresses of all members.
     target: Target,
-    arguments: &'a RestoreArguments,
+    filling: Filling,
     warnings: &'a Warnings,
     /// What is known of the user since the last failure.
     permissions: Option<KeyPermissions>,
 }
 
 impl<'a> Check<'a> {
-    pub(super) fn new(
-        target: &Target,
-        arguments: &'a RestoreArguments,
-        warnings: &'a Warnings,
-    ) -> Result<Self, Failure> {
-        Ok(Self { target: target.with_members()?, arguments, warnings, permissions: None })
+    pub(super) fn new(target: &Target, filling: Filling, warnings: &'a Warnings) -> Result<Self, Failure> {
+        Ok(Self { target: target.with_members()?, filling, warnings, permissions: None })
     }
 
     /// Fails with the reason if the cluster cannot take `route` from its `position`.
@@ -80,7 +76,7 @@ impl<'a> Check<'a> {
 
     /// The users, settings and rules that a route brings.
     fn setup_of<'r>(&self, route: &'r Route) -> Option<&'r Setup> {
-        if self.arguments.only_data { None } else { route.definitions.as_ref()?.setup.as_ref() }
+        if self.filling.with_setup { route.definitions.as_ref()?.setup.as_ref() } else { None }
     }
 
     /// The nodes as they are going to be when the first key is written. `None` if their room is not checked.
@@ -117,7 +113,7 @@ impl<'a> Check<'a> {
     fn require_room(&self, shortages: &[String]) -> Result<(), Failure> {
         if shortages.is_empty() {
             return Ok(());
-        } else if self.arguments.anyway {
+        } else if self.filling.ignores_room {
             self.warnings.add("the backup does not fit into the cluster, so keys may be refused or evicted");
             return Ok(());
         }

@@ -12,6 +12,7 @@ use std::io::{self, BufRead};
 use ringkv_base::rdb::Entry;
 use ringkv_base::time::WallClock;
 
+use super::arguments::Consent;
 use super::fingerprint::Fingerprints;
 use super::groups::Group;
 use super::pattern::Pattern;
@@ -30,14 +31,6 @@ use writer::{Write, Writer};
 
 const UNCHANGED: &str = "Nothing was changed.";
 const REPEAT: &str = "Some keys may have been put back. To continue, repeat the command.";
-
-/// Whether the keys may be written.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Consent {
-    DryRun,
-    Given,
-    Asked,
-}
 
 /// Gives the keys that match the state at the end of `route`. With `onward`, it takes only those that this further route changes.
 pub(super) fn run(
