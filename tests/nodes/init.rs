@@ -1,7 +1,8 @@
 //! `ringkv init`, by the commands that it prints. Only Linux has several loopback addresses.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
+use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::Signal;
 
-use crate::harness::{Ports, require, ringkv_command, wait_until};
+use crate::harness::{Cluster, Layout, Ports, RawClient, Reply, TIMEOUT, require, ringkv_command, wait_until};
 
 const CONFIG: &str = "--config ringkv-cluster/node/cluster.toml";
 
@@ -144,4 +145,55 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
     });
     drop(nodes.remove(0));
     wait_until("the others serve", || attempt(dir, &format!("{client} GET greeting")).contains("hello"));
+}
+
+/// Answers queries with this response code of the DNS, or not at all, until HAProxy has often given up each name.
+fn fail_lookups(name_server: &UdpSocket, code: Option<u8>) {
+    name_server.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut message = [0; 512];
+    for _ in 0..100 {
+        let (length, client) = name_server.recv_from(&mut message).unwrap();
+        if let Some(code) = code {
+            // These flags turn a query into a response without records.
+            message[2..4].copy_from_slice(&[0x81, 0x80 | code]);
+            name_server.send_to(&message[..length], client).unwrap();
+        }
+    }
+}
+
+#[test]
+fn its_balancer_keeps_the_clients_of_healthy_nodes_while_the_dns_fails() {
+    require!(Haproxy);
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
+    let cluster = Cluster::start(&Layout::of(1));
+    expect(dir, "ringkv init db1.test db2.test db3.test", 0, "haproxy");
+    let written = fs::read_to_string(dir.join("ringkv-cluster/haproxy/haproxy.cfg")).unwrap();
+    // These stand for HAProxy's default of 30 s. The lines of the file come later, and so outrank them.
+    let short_holds = ["nx", "other", "refused", "timeout"].map(|status| format!("hold {status} 1ms\n")).concat();
+    for (failure, code) in [("SERVFAIL", Some(2)), ("NXDOMAIN", Some(3)), ("REFUSED", Some(5)), ("silence", None)] {
+        let name_server = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let ports = Ports::reserve(1);
+        let address = name_server.local_addr().unwrap();
+        let resolver = format!("nameserver mock {address}\ntimeout resolve 5ms\ntimeout retry 5ms\n{short_holds}");
+        // One node without TLS stands for all hosts, and its address is known at the start, as from /etc/hosts.
+        let text = written
+            .replace("check-ssl verify required ca-file ca.crt init-addr libc,none", "init-addr 127.0.0.1")
+            .replace("bind 127.0.0.1:6380", &format!("bind 127.0.0.1:{}", ports.numbers[0]))
+            .replace(".test:6379", &format!(".test:{}", cluster.ports[0]))
+            .replace("parse-resolv-conf", &resolver);
+        assert!(!text.contains("libc"), "{text}");
+        fs::write(dir.join("haproxy.cfg"), text).unwrap();
+        let log = dir.join("haproxy.log");
+        let mut haproxy = command(dir, "haproxy -n 100 -f haproxy.cfg");
+        let _balancer = Process(haproxy.stderr(File::create(&log).unwrap()).spawn().unwrap());
+        wait_until("the balancer listens", || RawClient::try_connect(ports.numbers[0]).is_ok());
+        let mut client = RawClient::connect(ports.numbers[0]);
+
+        fail_lookups(&name_server, code);
+
+        let log = fs::read_to_string(log).unwrap();
+        assert!(!log.contains("maintenance"), "after {failure}: {log}");
+        assert_eq!(client.ask(&["PING"]), Reply::Simple("PONG".into()), "after {failure}");
+    }
 }

@@ -7,6 +7,18 @@ use crate::network::ip_of;
 const HAPROXY: &str = include_str!("haproxy.cfg");
 pub(super) const ALERTS: &str = include_str!("alerts.yml");
 
+/// Without `hold`, HAProxy closes the connections of a healthy node 30 s after the DNS has failed. It takes no time
+/// above 24 days.
+const RESOLVERS: &str = "
+resolvers system
+    parse-resolv-conf
+    # While the DNS fails or lacks a name, its node keeps its last address, and only the health checks count.
+    hold nx 24d
+    hold other 24d
+    hold refused 24d
+    hold timeout 24d
+";
+
 /// What only the first run knows.
 pub(super) struct Founding<'a> {
     pub(super) secret: String,
@@ -87,7 +99,7 @@ pub(super) fn haproxy(plan: &Plan) -> String {
         text += &haproxy_pool(plan, pool, Some(tag), port);
     }
     if plan.hosts.iter().any(Host::is_named) {
-        text += "\nresolvers system\n    parse-resolv-conf\n";
+        text += RESOLVERS;
     }
     text
 }
@@ -96,10 +108,11 @@ pub(super) fn haproxy(plan: &Plan) -> String {
 fn haproxy_pool(plan: &Plan, example: &[&str], tag: Option<&str>, port: u16) -> String {
     let bound = if plan.balancers.is_empty() {
         format!("127.0.0.1:{port}")
-    } else if plan.balancers.iter().all(|name| ip_of(name).is_some_and(|ip| ip.is_ipv4())) {
-        format!(":{port}")
-    } else {
+    } else if plan.balancers.iter().any(|name| ip_of(name).is_some_and(|ip| ip.is_ipv6())) {
         format!(":::{port} v4v6")
+    } else {
+        // HAProxy does not start if it has to listen on IPv6 and the kernel lacks that.
+        format!(":{port}")
     };
     let suffix = tag.map(|tag| format!("-{tag}")).unwrap_or_default();
     let check_port = tag.map(|_| format!(" port {}", plan.http_port)).unwrap_or_default();
@@ -130,7 +143,8 @@ fn haproxy_servers(plan: &Plan) -> String {
         |(id, host): (String, &Host)| format!("    server {id}-as-at-start ipv4@{}:{port} backup\n", host.name);
     let mut text: String = plan.nodes().map(server).collect();
     if plan.hosts.iter().any(Host::is_named) {
-        text += "    # These serve while the DNS knows no name of a ready node, as when the names are only in /etc/hosts.\n";
+        text +=
+            "    # These take over if the DNS has lacked the names for 24 days, as when they are only in /etc/hosts.\n";
         text += "    option allbackups\n";
         text.extend(plan.nodes().filter(|(_, host)| host.is_named()).map(backup));
     }
@@ -206,7 +220,7 @@ mod tests {
 
     #[test]
     fn the_balancer_follows_names_to_where_their_nodes_listen() {
-        let text = haproxy_for(["db1", "fd00::2", "10.0.0.3"], &["redis.example"]);
+        let text = haproxy_for(["db1", "fd00::2", "10.0.0.3"], &["redis.example", "fd00::9"]);
         for line in [
             "bind :::8 v4v6\n",
             "node-1 ipv4@db1:7 resolvers system resolve-prefer ipv4\n",
@@ -220,5 +234,11 @@ mod tests {
         }
         let text = haproxy_for(["10.0.0.1", "10.0.0.2", "10.0.0.3"], &["10.0.0.9"]);
         assert!(text.contains("bind :8\n") && !text.contains("resolvers"), "{text}");
+    }
+
+    #[test]
+    fn a_balancer_with_a_name_needs_no_ipv6() {
+        let text = haproxy_for(["db1", "db2", "db3"], &["redis.example"]);
+        assert!(text.contains("bind :8\n") && text.contains("bind :9\n") && !text.contains("::"), "{text}");
     }
 }

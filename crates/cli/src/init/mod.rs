@@ -52,7 +52,8 @@ pub(crate) struct InitArguments {
     /// The memory for the keys of each node: at most 70 % of that of a host
     #[arg(long, value_name = "BYTES", default_value = "1gb")]
     maxmemory: String,
-    /// A name or an address by which applications reach the balancer; may be repeated [default: each has its own, at 127.0.0.1]
+    /// A name or an address by which applications reach the balancer; may be repeated. It listens on IPv6 only if one is
+    /// such an address [default: each application has its own, at 127.0.0.1]
     #[arg(long = "balancer", value_name = "HOST", value_parser = parse_name)]
     balancers: Vec<String>,
     /// The tag of a rule of `ringkv tags`. The balancer gets a further port that leads only to the nodes with its keys; may be repeated
