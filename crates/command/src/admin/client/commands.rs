@@ -327,7 +327,11 @@ mod tests {
             ("CLIENT KILL FOO BAR", "ERR syntax error"),
             ("CLIENT KILL TYPE foo", "ERR Unknown client type 'foo'"),
             ("CLIENT KILL USER foo", "ERR No such user 'foo'"),
-            ("CLIENT KILL MAXAGE x", "ERR value is not an integer or out of range"),
+            ("CLIENT KILL MAXAGE x", "ERR maxage is not an integer or out of range"),
+            ("CLIENT KILL MAXAGE 0", "ERR maxage should be greater than 0"),
+            ("CLIENT KILL MAXAGE -1", "ERR maxage should be greater than 0"),
+            ("CLIENT LIST MAXAGE 0", "ERR maxage should be greater than 0"),
+            ("CLIENT KILL IDLE 0", "ERR idle should be greater than 0"),
         ] {
             assert_eq!(bench.ask(request), format!("-{error}\r\n"), "{request}");
         }
@@ -345,7 +349,7 @@ mod tests {
         assert!(!first.kill_token.is_killed());
         assert_eq!(bench.ask_with_flow(&format!("CLIENT KILL {}", first.address)), ("+OK\r\n".to_owned(), Flow::Yield));
         assert!(first.kill_token.is_killed() && !second.kill_token.is_killed());
-        assert_eq!(bench.ask("CLIENT KILL ID 3 TYPE normal USER default MAXAGE 0"), ":1\r\n");
+        assert_eq!(bench.ask("CLIENT KILL ID 3 TYPE normal USER default"), ":1\r\n");
         assert!(second.kill_token.is_killed());
     }
 

@@ -100,8 +100,8 @@ impl<'a> Condition<'a> {
             b"flags" => return Err(unknown("flags")),
             b"capa" if value.iter().all(|&capability| capability == b'r') => Self::Capabilities(value),
             b"capa" => return Err(unknown("capa")),
-            _ if name == b"maxage" => Self::Age(parse_age(value)?),
-            _ if name == b"idle" => Self::Idle(parse_idle(value)?),
+            _ if name == b"maxage" => Self::Age(parse_seconds("maxage", value)?),
+            _ if name == b"idle" => Self::Idle(parse_seconds("idle", value)?),
             _ => return Err(CommandError::Syntax),
         })
     }
@@ -181,16 +181,13 @@ fn parse_database(text: &[u8], databases: u16) -> Result<i64, CommandError> {
     }
 }
 
-fn parse_idle(text: &[u8]) -> Result<u64, CommandError> {
+/// The value of the filter `name`. With 0 it would select every client.
+fn parse_seconds(name: &str, text: &[u8]) -> Result<u64, CommandError> {
     match parse_i64(text) {
         Some(seconds @ 1..) => Ok(seconds.unsigned_abs()),
-        Some(_) => Err(CommandError::text("ERR idle should be greater than 0")),
-        None => Err(CommandError::text("ERR idle is not an integer or out of range")),
+        Some(_) => Err(CommandError::text(format!("ERR {name} should be greater than 0"))),
+        None => Err(CommandError::text(format!("ERR {name} is not an integer or out of range"))),
     }
-}
-
-fn parse_age(text: &[u8]) -> Result<u64, CommandError> {
-    parse_i64(text).and_then(|age| u64::try_from(age).ok()).ok_or(CommandError::NotAnInteger)
 }
 
 fn parse_yes_no(text: &[u8]) -> Result<bool, CommandError> {
