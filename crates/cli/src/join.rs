@@ -5,7 +5,6 @@ use std::path::Path;
 
 use clap::Args;
 use ringkv_base::config::{LoadedConfig, NodeConfig, Secret, check_announced, check_name};
-use ringkv_base::health::verdict::UNSUPPORTED_RELEASE;
 use ringkv_base::tls::{Connector, Tls};
 use ringkv_base::topology::{TopologyFile, join_proof};
 use ringkv_cluster::disk::{Directory, LockedDirectory};
@@ -122,6 +121,8 @@ impl JoinArguments {
         let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
         let limits = Limits::of(&own.server);
+        words.extend(["MAXMEMORY".to_owned(), limits.maxmemory.to_string()]);
+        words.extend(["COLDBYTESMAX".to_owned(), limits.cold_bytes_max.to_string()]);
         let proof = join_proof(own.cluster.secret.as_ref(), &words[0], &words[1]);
         words.extend(["SECRETPROOF".to_owned(), proof]);
         let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));
@@ -129,7 +130,7 @@ impl JoinArguments {
         let access = Access { user: self.user.clone(), password, tls: tls.transpose().map_err(failure)? };
         let mut errors = Vec::new();
         for seed in &self.serve.seeds {
-            match ask_to_join(seed, &access, &words, limits) {
+            match block_on(ask(seed, &access, "JOIN", &words)) {
                 Ok(json) => {
                     let topology = TopologyFile::parse(json.as_bytes()).map_err(failure)?;
                     // The user may lack the permission for the advice.
@@ -140,34 +141,11 @@ impl JoinArguments {
                     }
                     return Ok(topology);
                 }
-                // Every supported release knows all of these options.
-                Err(error) if has_unknown_option(&error) => {
-                    errors.push(format!("{seed} {UNSUPPORTED_RELEASE}"));
-                }
                 Err(error) => errors.push(error.message),
             }
         }
         Err(Failure { exit_code: FAILURE, message: errors.join("\n") })
     }
-}
-
-/// Sends CLUSTER JOIN with these words and the limits of the new node. A seed of 0.5.0 knows only one limit, and gets their sum.
-fn ask_to_join(seed: &str, access: &Access, words: &[String], limits: Limits) -> Result<String, Failure> {
-    let ask_with = |options: &[(&str, u64)]| {
-        let options = options.iter().flat_map(|&(option, bytes)| [option.to_owned(), bytes.to_string()]);
-        block_on(ask(seed, access, "JOIN", &words.iter().cloned().chain(options).collect::<Vec<_>>()))
-    };
-    if limits.cold_bytes_max > 0 {
-        match ask_with(&[("MAXMEMORY", limits.maxmemory), ("COLDBYTESMAX", limits.cold_bytes_max)]) {
-            Err(error) if has_unknown_option(&error) => {}
-            outcome => return outcome,
-        }
-    }
-    ask_with(&[("MAXMEMORY", limits.sum())])
-}
-
-fn has_unknown_option(error: &Failure) -> bool {
-    error.message.ends_with("syntax error")
 }
 
 /// Checks that `topology` is that of `node`. Returns the address that it has there.

@@ -13,7 +13,6 @@ mod large_values;
 mod live;
 mod lock;
 mod moment;
-mod older_tools;
 mod omissions;
 mod partial;
 mod restoring;

@@ -23,10 +23,7 @@ pub(super) fn check(addresses: &[String], access: &Access) -> Result<Checked, Fa
         assess(&found).ok_or_else(|| failure(no_reply_reason(&found)))?;
     let reports: Vec<&NodeReport> = found.reports.values().collect();
     if let Some(report) = reports.iter().find(|report| report.settings.safeguards.is_none()) {
-        return Err(failure(format!(
-            "{} does not show its settings; it needs 0.5.0, and the user needs +config|get",
-            report.id
-        )));
+        return Err(failure(format!("{} does not show its settings; the user needs +config|get", report.id)));
     }
     let lacking =
         |safeguard| reports.iter().filter(move |report| !report.settings.has(safeguard)).map(|report| &report.id);

@@ -18,7 +18,7 @@ const READ_KEY_BYTES: usize = 256 << 10;
 
 /// Why a capture was not read to its end.
 pub(super) enum CaptureError {
-    /// Some node has an earlier release, or no pause was long enough.
+    /// The nodes cannot begin it now, as when no pause was long enough.
     Refused(String),
     /// The user lacks the permission, so no attempt can succeed.
     Forbidden(String),
@@ -197,15 +197,9 @@ impl Capture {
 
     /// As [`Self::follow`], for a continuous backup. Also returns the id of the cluster's data.
     pub(super) fn chain(cluster: &mut Client) -> Result<(Self, u64), CaptureError> {
-        let begun = call(cluster, &[b"CHAIN"], |reply| {
+        call(cluster, &[b"CHAIN"], |reply| {
             let [Reply::Bulk(id), Reply::Bulk(cursor), source] = fields(reply)? else { return None };
             Some((Self { id, position: None, cursor }, source.text()?.parse().ok()?))
-        });
-        begun.map_err(|error| match error {
-            CaptureError::Refused(_) => {
-                failure(format!("--every needs ringkv 0.5.0 or later at {}", cluster.address())).into()
-            }
-            error => error,
         })
     }
 

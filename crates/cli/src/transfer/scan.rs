@@ -262,7 +262,7 @@ pub(super) fn next_page(
 }
 
 /// The expiry is read before and after the value, so that a value is not paired with the expiry of another write. A
-/// transaction would contend with the cluster's writers, and 0.1.0 has none.
+/// transaction would contend with the cluster's writers.
 fn dump_keys(
     server: &mut Client,
     database: u64,

@@ -20,14 +20,9 @@ use crate::connection::{Reply, Request};
 /// A temporary key expires so long after its latest part, plus the time for which a request is repeated.
 const LEASE: Duration = Duration::from_mins(1);
 
-/// Whether all nodes know uploads, and the user may send their commands for this key. It changes nothing.
+/// Whether the limits allow uploads, and the user may send their commands for this key. It changes nothing.
 pub(super) fn is_possible(cluster: &mut Client, limits: Limits, key: &[u8]) -> Result<bool, Failure> {
     if limits.keeps_large_values_out() {
-        return Ok(false);
-    }
-    // Nodes of 0.5.0 lack this field.
-    let info = cluster.call(0, &[b"INFO", b"server"])?;
-    if info.info_field("ringkv_cluster_release").is_none_or(|release| release == "0.5") {
         return Ok(false);
     }
     let unused = temporary_name(key);

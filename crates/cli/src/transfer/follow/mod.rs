@@ -51,10 +51,10 @@ pub(super) fn follow(mut cluster: Client, target: &Endpoint, arguments: &ExportA
                     "{reason}. The target is out of date; export again with --flush-target, which begins anew in such cases"
                 )));
             }
-            Err(CaptureError::Refused(reason) | CaptureError::Forbidden(reason)) => {
-                return Err(failure(format!("--follow needs this release on all nodes, and +capture +sync: {reason}")));
+            Err(CaptureError::Forbidden(reason)) => {
+                return Err(failure(format!("--follow needs +capture +sync: {reason}")));
             }
-            Err(CaptureError::Failed(failure)) => return Err(failure),
+            Err(error @ (CaptureError::Refused(_) | CaptureError::Failed(_))) => return Err(error.into()),
         }
     }
     warnings.repeat();

@@ -17,12 +17,9 @@ use crate::connection::Reply;
 /// The indexes that a server was given, by their names.
 pub(super) type Copied = BTreeMap<Vec<u8>, IndexDefinition>;
 
-/// The indexes of a ringkv cluster. A release without Search has none.
+/// The indexes of a ringkv cluster.
 pub(super) fn of_cluster(cluster: &mut Client) -> Result<Vec<IndexDefinition>, Failure> {
     let reply = cluster.call(0, &[b"CAPTURE", b"INDEXES"])?;
-    if reply.error_code() == Some("ERR") {
-        return Ok(Vec::new());
-    }
     let unexpected = cluster.unexpected("CAPTURE INDEXES", &reply);
     decode_all(reply).ok_or(unexpected)
 }

@@ -12,7 +12,7 @@ use crate::Failure;
 use crate::transfer::backup::increment::FileId;
 use crate::transfer::backup::names::{Name, Series};
 use crate::transfer::backup::retention::count_for_days;
-use crate::transfer::backup::{file, report, report_backup, scheduled, takeover};
+use crate::transfer::backup::{file, report_backup, scheduled, takeover};
 use crate::transfer::capture::Exported;
 use crate::transfer::client::{Backoff, Client};
 use crate::transfer::export::{self, Target, Written, write_items};
@@ -57,11 +57,7 @@ fn store_base(options: &Options<'_>) -> Result<Recorder, Failure> {
 /// The report ends the warning of a drop. It names the interval, without which no alert would notice that the backup stops.
 pub(super) fn report_base(cluster: &mut Client, options: &Options<'_>) {
     let seconds = options.every.as_secs().to_string();
-    if report(cluster, &[b"GOOD", seconds.as_bytes(), b"WHOLE"]).is_err() {
-        // A node of 0.5.0 needs two reports for that.
-        report_backup(cluster, &[b"GOOD"]);
-        report_backup(cluster, &[b"GOOD", seconds.as_bytes()]);
-    }
+    report_backup(cluster, &[b"GOOD", seconds.as_bytes(), b"WHOLE"]);
 }
 
 fn mark(source: &mut Source, options: &Options<'_>) -> Result<Moment, Failure> {

@@ -92,9 +92,6 @@ impl Position {
 pub(super) fn call(cluster: &mut Client, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
     match cluster.call(0, &[&[&b"CAPTURE"[..], b"RESTORE"], words].concat())? {
         Reply::Bulk(text) => Ok(text),
-        other if other.error() == Some("ERR syntax error") => {
-            Err(failure("this restore needs ringkv 0.5.0 or later at all nodes"))
-        }
         other => Err(cluster.unexpected("CAPTURE RESTORE", &other)),
     }
 }

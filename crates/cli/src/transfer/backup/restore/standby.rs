@@ -87,7 +87,7 @@ impl Standby {
     pub(super) fn apply(&mut self, route: &Route, warnings: &Warnings) -> Result<(), Failure> {
         loop {
             self.write(route, warnings)?;
-            // Nodes of 0.5.0 sync their logs before they note a position, but write no snapshot.
+            // The nodes would save before they note the position, but a large snapshot outlasts the time for retries.
             let nodes = self.durability.save_snapshots()?;
             self.note_evictions(&nodes, warnings);
             if self.note_end(route)? {
