@@ -8,7 +8,7 @@
 #   --scenario NAME  only this one: `values` (what the chart accepts and refuses), `plain` (the default values), `secure`
 #                    (TLS, zones, an existing Secret, a ServiceMonitor and backups on a volume), `cache` (full nodes, backups
 #                    in S3, and a restore), `standby` (a continuous backup in S3, and a takeover) or `upgrade`
-#                    (from the chart and the binary of 0.5.0, with a stale DNS)
+#                    (from the chart and the binary of the previous release, with a stale DNS)
 #   --help           this text
 #
 # It needs root, because it runs in namespaces of its own, from which no network can be reached. Helm, etcd, Kubernetes' servers,
@@ -21,12 +21,6 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 PROGRAMS=(helm helm3 etcd kube-apiserver kube-controller-manager kube-scheduler bwrap rclone)
 PACKAGES=(kubernetes-helm=4.2 etcd kubernetes-server=1.34 bubblewrap rclone)
-# 0.5.0
-PREVIOUS_RELEASE=ab645f18
-# 0.3.0. Installations that began with its chart still have its names and Secrets.
-FIRST_CHART=2d01f1a5
-# 0.4.0. Its chart has taken these Secrets out of the revisions.
-SECOND_CHART=437431cc
 SECONDS_MAX=3600
 # unshare ignores SIGTERM, so clean_up need not wait before it kills it.
 CHILD_SECONDS_MAX=1
@@ -53,7 +47,6 @@ print_logs() {
 }
 
 main() {
-    local previous
     read_options --scenario=SCENARIO -- "$@"
     ((EUID == 0)) || die "run this as root: each pod gets a network namespace and the user of the image"
     clean_up_at_exit
@@ -62,17 +55,14 @@ main() {
     require_tool ip iproute2
     require_tool pgrep procps
     find_or_build_binary
-    RINGKV_BIN=$BIN "$ROOT/scripts/upgrade.sh" "$PREVIOUS_RELEASE" --build-only
-    previous=$ROOT/target/upgrade/ringkv-$(git -C "$ROOT" rev-parse "$PREVIOUS_RELEASE")
+    RINGKV_BIN=$BIN "$ROOT/scripts/upgrade.sh" --build-only
     require_kubernetes
     TEMP=$(mktemp -d)
-    mkdir "$TEMP/first" "$TEMP/second" "$TEMP/previous"
-    git -C "$ROOT" archive "$FIRST_CHART:deploy/helm/ringkv" | tar -x -C "$TEMP/first"
-    git -C "$ROOT" archive "$SECOND_CHART:deploy/helm/ringkv" | tar -x -C "$TEMP/second"
-    git -C "$ROOT" archive "$PREVIOUS_RELEASE:deploy/helm/ringkv" | tar -x -C "$TEMP/previous"
+    mkdir "$TEMP/previous"
+    git -C "$ROOT" archive "$PREVIOUS_COMMIT:deploy/helm/ringkv" | tar -x -C "$TEMP/previous"
     # All processes and network devices end with these namespaces.
     run_interruptible unshare --net --pid --mount-proc --kill-child timeout "$SECONDS_MAX" env PYTHONPATH="$ROOT/scripts" \
-        python3 -m chart --binary "$BIN" --previous-binary "$previous" --state "$TEMP" ${SCENARIO:+--scenario "$SCENARIO"}
+        python3 -m chart --binary "$BIN" --previous-binary "$PREVIOUS_BIN" --state "$TEMP" ${SCENARIO:+--scenario "$SCENARIO"}
 }
 
 main "$@"

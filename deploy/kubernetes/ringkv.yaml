@@ -1,6 +1,5 @@
 # Three nodes with a volume each. They need the image and the secret that docs/installing.md describes.
-# The label managed-by tells these pods from those of the chart. Pods of the manifest of 0.3.0 need it before you apply this one:
-#   kubectl label pod ringkv-0 ringkv-1 ringkv-2 app.kubernetes.io/managed-by=kubectl
+# The label managed-by tells these pods from those of the chart.
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: ringkv }

@@ -10,8 +10,8 @@ from .pod import Pod
 
 Address = tuple[str, int]
 
-# The release that scripts/helm.sh calls PREVIOUS_RELEASE.
-PREVIOUS_VERSION = "0.5.0"
+# The release that scripts/lib.sh calls PREVIOUS_COMMIT.
+PREVIOUS_VERSION = "0.6.0"
 
 
 class Machines:

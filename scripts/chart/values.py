@@ -52,8 +52,6 @@ def check(machines: Machines) -> None:
     check_names_and_image(machines)
     for helm in ["helm", "helm3"]:
         check_rollback(machines, helm)
-        check_rollback_to_first_chart(machines, helm)
-    check_way_back_through_second_chart(machines)
     check_aliases(machines)
 
 
@@ -69,57 +67,31 @@ def check_names_and_image(machines: Machines) -> None:
 
 
 def check_rollback(machines: Machines, helm: str) -> None:
+    """A rollback keeps a password that was changed meanwhile, also if it leads to the previous chart."""
     name = f"ringkv-back-{helm}"
-    run(helm, "install", name, CHART, "--set", "replicaCount=0")
-    expect_rollback_keeps_password(machines, helm, name)
-    run(helm, "rollback", name, "1")
-    assert machines.api.secret(name)["password"] == "changed"
-    run(helm, "uninstall", name)
-
-
-def check_rollback_to_first_chart(machines: Machines, helm: str) -> None:
-    """The chart of 0.3.0 had its Secrets in each revision."""
-    name = f"ringkv-first-{helm}"
-    run(helm, "install", name, str(machines.api.state / "first"), "--set", "replicaCount=0,tls.enabled=true")
-    secrets = {secret: machines.api.secret(secret) for secret in [name, f"{name}-tls"]}
-    for verb, target in [("upgrade", CHART), ("upgrade", CHART), ("rollback", "1"), ("rollback", "3")]:
-        run(helm, verb, name, target)
-        assert {secret: machines.api.secret(secret) for secret in secrets} == secrets, (helm, verb, target)
-    machines.api.call("PATCH", f"{CORE}/secrets/{name}", {"metadata": {"labels": {"helm.sh/chart": None}}})
-    expect_rollback_keeps_password(machines, helm, name)
-    run(helm, "uninstall", name)
-
-
-def check_way_back_through_second_chart(machines: Machines) -> None:
-    """Secrets that have left the revisions with the chart of 0.4.0 stay out of them, and the notes name a way back that works."""
-    name, first = "ringkv-through", str(machines.api.state / "first")
-    run("helm3", "install", name, first, "--set", "replicaCount=0")
-    run("helm3", "upgrade", name, str(machines.api.state / "second"))
-    assert "Go back with `helm upgrade`" in run("helm3", "upgrade", name, CHART)
-    expect_rollback_keeps_password(machines, "helm3", name)
-    run("helm3", "rollback", name, "2")
-    run("helm3", "upgrade", name, first)
-    assert machines.api.secret(name)["password"] == "changed"
-    run("helm3", "uninstall", name)
-
-
-def expect_rollback_keeps_password(machines: Machines, helm: str, name: str) -> None:
+    run(helm, "install", name, str(machines.api.state / "previous"), "--set", "replicaCount=0,tls.enabled=true")
+    certificates = machines.api.secret(f"{name}-tls")
     run(helm, "upgrade", name, CHART)
     machines.api.call("PATCH", f"{CORE}/secrets/{name}", {"stringData": {"password": "changed"}})
     run(helm, "upgrade", name, CHART, "--reuse-values", "--set", "image.tag=next")
-    run(helm, "rollback", name)
-    assert machines.api.secret(name)["password"] == "changed"
+    for revision in ["2", "1"]:
+        run(helm, "rollback", name, revision)
+        assert machines.api.secret(name)["password"] == "changed"
+        assert machines.api.secret(f"{name}-tls") == certificates
+    run(helm, "uninstall", name)
 
 
 def check_aliases(machines: Machines) -> None:
-    """An application has used the chart of 0.3.0 under one alias, and adds a second one."""
-    parent, present = machines.api.state / "shop", (Path(CHART), ["cache", "queue"])
-    for chart, aliases in [(machines.api.state / "first", ["cache"]), present, present]:
+    """A cluster whose name lacks its alias keeps that name, and so its volumes, when the application adds a second alias."""
+    parent = machines.api.state / "shop"
+    first: tuple[Path, list[str], Json] = (machines.api.state / "previous", ["cache"], {"cache.nameOverride": "ringkv"})
+    present: tuple[Path, list[str], Json] = (Path(CHART), ["cache", "queue"], {})
+    for chart, aliases, names in [first, present, present]:
         shutil.rmtree(parent, ignore_errors=True)
         shutil.copytree(chart, parent / "charts/ringkv")
         uses = [{"name": "ringkv", "version": "*", "alias": alias} for alias in aliases]
         (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": uses}))
-        run("helm", "upgrade", "--install", "shop", str(parent), *flags({f"{alias}.replicaCount": 0 for alias in aliases}))
+        run("helm", "upgrade", "--install", "shop", str(parent), *flags(names | {f"{alias}.replicaCount": 0 for alias in aliases}))
     labels = {found["metadata"]["name"]: found["spec"]["template"]["metadata"]["labels"] for found in machines.api.items(SETS)}
     assert set(labels) == {"shop-ringkv", "shop-queue"}
     for service in machines.api.items(f"{CORE}/services"):

@@ -57,27 +57,6 @@ helm.sh/hook: pre-install,pre-upgrade
 helm.sh/resource-policy: keep
 {{- end -}}
 
-{{/*
-Whether a generated Secret has to be a part of this revision, from the context and the Secret as it is.
-The chart of 0.3.0 had its Secrets in each revision, and Helm 3 rolls back to such a revision only from another that has them.
-So they stay as long as the revision before has them, which shows in their having the label of its chart.
-*/}}
-{{- define "ringkv.staysInRevision" -}}
-{{- $root := first . -}}
-{{- $set := lookup "apps/v1" "StatefulSet" $root.Release.Namespace (include "ringkv.name" $root) -}}
-{{- if and (include "ringkv.hindersRollback" .) (eq (dig "metadata" "labels" "helm.sh/chart" "" $set) (dig "metadata" "labels" "helm.sh/chart" "" (last .))) -}}
-true
-{{- end -}}
-{{- end -}}
-
-{{/* Whether this is Helm 3, and the chart of 0.3.0 has generated the Secret. It takes the same arguments. */}}
-{{- define "ringkv.hindersRollback" -}}
-{{- $isOfRevision := and (dig "metadata" "labels" "helm.sh/chart" "" (last .)) (not (dig "metadata" "annotations" "helm.sh/hook" "" (last .))) -}}
-{{- if and $isOfRevision (hasPrefix "3." (trimPrefix "v" (first .).Capabilities.HelmVersion.Version)) -}}
-true
-{{- end -}}
-{{- end -}}
-
 {{/* What follows the name of a pod in the DNS. */}}
 {{- define "ringkv.podDomain" -}}
 {{ include "ringkv.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

@@ -1,14 +1,13 @@
 {{- if not .Values.auth.existingSecret }}
 {{- $found := lookup "v1" "Secret" .Release.Namespace (include "ringkv.authSecret" .) }}
-{{- $stays := include "ringkv.staysInRevision" (list . $found) }}
 {{- $kept := $found.data | default dict }}
-{{- if or $stays (not (and (hasKey $kept .Values.auth.passwordKey) (hasKey $kept .Values.auth.secretKey))) }}
+{{- if not (and (hasKey $kept .Values.auth.passwordKey) (hasKey $kept .Values.auth.secretKey)) }}
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "ringkv.metadata" (list . "") | nindent 2 }}
   annotations:
-    {{- empty $stays | ternary (include "ringkv.createdOnce" .) "helm.sh/resource-policy: keep" | nindent 4 }}
+    {{- include "ringkv.createdOnce" . | nindent 4 }}
 data:
   {{- range list .Values.auth.passwordKey .Values.auth.secretKey | uniq }}
   {{ quote . }}: {{ get $kept . | default (randAlphaNum 32 | b64enc) | quote }}

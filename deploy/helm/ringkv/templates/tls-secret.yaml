@@ -1,19 +1,14 @@
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
-{{- $found := lookup "v1" "Secret" .Release.Namespace (include "ringkv.tlsSecret" .) }}
-{{- $stays := include "ringkv.staysInRevision" (list . $found) }}
-{{- if or $stays (not $found) }}
+{{- if not (lookup "v1" "Secret" .Release.Namespace (include "ringkv.tlsSecret" .)) }}
 {{- $name := include "ringkv.name" . }}
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "ringkv.metadata" (list . "-tls") | nindent 2 }}
   annotations:
-    {{- empty $stays | ternary (include "ringkv.createdOnce" .) "helm.sh/resource-policy: keep" | nindent 4 }}
+    {{- include "ringkv.createdOnce" . | nindent 4 }}
 type: kubernetes.io/tls
 data:
-  {{- if $found }}
-  {{- toYaml $found.data | nindent 2 }}
-  {{- else }}
   {{- $hosts := list "localhost" (printf "*.%s" (include "ringkv.podDomain" .)) }}
   {{- range list $name (printf "%s-sentinel" $name) }}
   {{- $qualified := printf "%s.%s" . $.Release.Namespace }}
@@ -24,6 +19,5 @@ data:
   ca.crt: {{ b64enc $authority.Cert }}
   tls.crt: {{ b64enc $certificate.Cert }}
   tls.key: {{ b64enc $certificate.Key }}
-  {{- end }}
 {{- end }}
 {{- end }}
