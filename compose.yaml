@@ -13,6 +13,7 @@ x-node: &node
   command: ["--http", "0.0.0.0:8001", "--sentinel-port", "26379"]
   restart: unless-stopped
   stop_grace_period: 1m
+  # Each node has a volume at /tmp, through which a backup or an export passes large values.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -22,17 +23,17 @@ services:
     <<: *node
     environment: { <<: *environment, RINGKV_NODE: node-1 }
     ports: ["127.0.0.1:7001:6379", "127.0.0.1:8001:8001"]
-    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-1:/data"]
+    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-1:/data", /tmp]
   node-2:
     <<: *node
     environment: { <<: *environment, RINGKV_NODE: node-2 }
     ports: ["127.0.0.1:7002:6379", "127.0.0.1:8002:8001"]
-    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-2:/data"]
+    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-2:/data", /tmp]
   node-3:
     <<: *node
     environment: { <<: *environment, RINGKV_NODE: node-3 }
     ports: ["127.0.0.1:7003:6379", "127.0.0.1:8003:8001"]
-    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-3:/data"]
+    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-3:/data", /tmp]
 
 volumes:
   node-1:

@@ -121,7 +121,9 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/ringkv }
             - { name: data, mountPath: /data }
-      volumes: [{ name: config, configMap: { name: ringkv } }]
+            # A backup or an export that runs here would otherwise hold large values in the node's memory.
+            - { name: temporary, mountPath: /tmp }
+      volumes: [{ name: config, configMap: { name: ringkv } }, { name: temporary, emptyDir: {} }]
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

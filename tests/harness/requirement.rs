@@ -20,6 +20,7 @@ pub(crate) enum Requirement {
     Openssl,
     Rclone,
     Haproxy,
+    Helm,
     Network,
 }
 
@@ -70,6 +71,7 @@ impl Requirement {
             Self::Openssl => "openssl".to_owned(),
             Self::Rclone => "rclone".to_owned(),
             Self::Haproxy => "haproxy".to_owned(),
+            Self::Helm => variable("RINGKV_HELM").unwrap_or_else(|| "helm".to_owned()),
             Self::Network => panic!("the network is no program"),
         })
     }
@@ -84,6 +86,7 @@ impl Requirement {
             Self::Openssl => "openssl 3",
             Self::Rclone => "rclone",
             Self::Haproxy => "HAProxy",
+            Self::Helm => "Helm, on the PATH or in RINGKV_HELM",
             Self::Network => "a network address other than loopback",
         }
     }
@@ -98,6 +101,7 @@ impl Requirement {
             Self::Openssl => self.prints("version", "OpenSSL 3."),
             Self::Rclone => self.prints("--version", "rclone"),
             Self::Haproxy => self.prints("-v", "HAProxy"),
+            Self::Helm => self.prints("version", "Version:"),
             Self::Network => outer_address().is_some(),
         }
     }

@@ -12,6 +12,7 @@ mod harness;
 mod rng;
 
 mod admission;
+mod chart;
 mod clients;
 mod cluster_settings;
 mod conformance;

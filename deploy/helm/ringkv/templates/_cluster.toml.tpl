@@ -16,7 +16,7 @@ name = "{{ $name }}"
 read_quorum = 2
 {{- range $key, $value := .Values.settings }}
 {{- if has $key $inClusterTable }}
-{{ $key }} = {{ toJson $value }}
+{{ include "ringkv.setting" (list $key $value) }}
 {{- end }}
 {{- end }}
 
@@ -35,11 +35,8 @@ tls_key_file = "/etc/ringkv/tls/tls.key"
 tls_ca_cert_file = "/etc/ringkv/tls/ca.crt"
 {{- end }}
 {{- range $key, $value := .Values.settings }}
-{{- /* YAML reads `off` as false. */}}
-{{- if and (eq $key "loglevel") (eq (toString $value) "false") }}
-loglevel = "off"
-{{- else if not (has $key $inClusterTable) }}
-{{ $key }} = {{ toJson $value }}
+{{- if not (has $key $inClusterTable) }}
+{{ include "ringkv.setting" (list $key $value) }}
 {{- end }}
 {{- end }}
 {{- range until 3 }}
@@ -49,4 +46,27 @@ id = "{{ $name }}-{{ . }}"
 addr = "{{ $host }}:6379"
 announce = "{{ $name }}-{{ . }}.{{ include "ringkv.podDomain" $ }}:6379"
 {{- end }}
+{{- end -}}
+
+{{/*
+The line of a setting, from its key and its value. Every setting takes text, so this undoes what YAML has made of a value without
+quotes: `off` is false, `8.0` is 8, `0770` is 504, and every number is a float. A string of JSON is one of TOML, too.
+*/}}
+{{- define "ringkv.setting" -}}
+{{- $key := first . -}}
+{{- $value := last . -}}
+{{- $text := toJson $value -}}
+{{- if kindIs "string" $value -}}
+{{- $text = $value -}}
+{{- else if kindIs "bool" $value -}}
+{{- $text = ternary "yes" (dig $key "no" (dict "loglevel" "off" "save" "" "notify_keyspace_events" "")) $value -}}
+{{- else if and (eq $key "redis_version") (not (contains "." $text)) -}}
+{{- $text = printf "%s.0" $text -}}
+{{- else if and (eq $key "unixsocketperm") (le (int64 $value) 0777) -}}
+{{- $text = printf "%o" (int64 $value) -}}
+{{- else if eq $text "9223372036854776000" -}}
+{{- /* The largest integer, which often stands for no limit, is rounded up as a float. */ -}}
+{{- $text = "9223372036854775807" -}}
+{{- end -}}
+{{ $key }} = {{ toJson $text }}
 {{- end -}}

@@ -87,9 +87,10 @@ spec:
         {{- toYaml $values.securityContext | nindent 8 }}
       terminationMessagePolicy: FallbackToLogsOnError
       volumeMounts:
+        # Large values pass through this directory, and so do the files of a remote.
+        - { name: temporary, mountPath: /tmp }
         {{- if $backup.remote }}
         - { name: tools, mountPath: /usr/local/sbin, readOnly: true }
-        - { name: temporary, mountPath: /tmp }
         {{- else }}
         - { name: backups, mountPath: /backups }
         {{- end }}
@@ -97,9 +98,9 @@ spec:
         - { name: tls, mountPath: /etc/ringkv/tls, readOnly: true }
         {{- end }}
   volumes:
+    - { name: temporary, emptyDir: {} }
     {{- if $backup.remote }}
     - { name: tools, emptyDir: {} }
-    - { name: temporary, emptyDir: {} }
     {{- else }}
     - name: backups
       persistentVolumeClaim: { claimName: {{ include "ringkv.backupClaim" $root | quote }} }

@@ -15,7 +15,7 @@ spec:
   podManagementPolicy: Parallel
   # Without the partition, a pod that is deleted before its turn comes back with the former values.
   updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
-  minReadySeconds: {{ .Values.minReadySeconds }}
+  minReadySeconds: {{ int .Values.minReadySeconds }}
   selector:
     matchLabels:
       {{- include "ringkv.selector" . | nindent 6 }}
@@ -123,12 +123,15 @@ spec:
             timeoutSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }
+            # A backup or an export that runs here would otherwise hold large values in the node's memory.
+            - { name: temporary, mountPath: /tmp }
             - { name: config, mountPath: /etc/ringkv/config, readOnly: true }
             - { name: auth, mountPath: /etc/ringkv/auth, readOnly: true }
             {{- if .Values.tls.enabled }}
             - { name: tls, mountPath: /etc/ringkv/tls, readOnly: true }
             {{- end }}
       volumes:
+        - { name: temporary, emptyDir: {} }
         - name: config
           downwardAPI:
             items:
