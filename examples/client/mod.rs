@@ -6,11 +6,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use redis::sentinel::{SentinelClient, SentinelServerType};
 use redis::{Connection, ErrorKind, RedisError, RedisResult};
 
 /// Longer than a node needs to give up on its peers, so that it can still send its error.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+/// A node that has not accepted a connection or named the master by then may hang, so the next one is asked.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_TIME_MAX: Duration = Duration::from_mins(1);
 
@@ -21,15 +22,14 @@ pub(crate) fn sentinels() -> Vec<String> {
 }
 
 pub(crate) struct Client {
-    sentinels: SentinelClient,
+    sentinels: Vec<redis::Client>,
     connection: Option<Connection>,
 }
 
 impl Client {
     pub(crate) fn new(sentinels: &[String]) -> RedisResult<Self> {
-        let urls = sentinels.iter().map(|address| format!("redis://{address}")).collect();
-        let sentinels = SentinelClient::build(urls, "mymaster".to_owned(), None, SentinelServerType::Master)?;
-        Ok(Self { sentinels, connection: None })
+        let sentinels = sentinels.iter().map(|address| redis::Client::open(format!("redis://{address}")));
+        Ok(Self { sentinels: sentinels.collect::<RedisResult<_>>()?, connection: None })
     }
 
     /// Sends a request once. After an error, the next request asks the Sentinels for a node again.
@@ -57,13 +57,26 @@ impl Client {
         }
     }
 
-    fn connect(&mut self) -> RedisResult<Connection> {
-        let mut connection = self.sentinels.get_connection()?;
+    /// The crate's own `SentinelClient` has no timeouts, and would wait for ever for a node that hangs.
+    fn connect(&self) -> RedisResult<Connection> {
+        let master = self.sentinels.iter().find_map(|sentinel| connect_to_master(sentinel).ok());
+        let mut connection =
+            master.ok_or((ErrorKind::MasterNameNotFoundBySentinel, "no Sentinel names a live node"))?;
         connection.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        connection.set_write_timeout(Some(REPLY_TIMEOUT))?;
         // Of three copies, two have each acknowledged write. So a read of two never returns a stale value.
         redis::cmd("QUORUM").arg("READ").arg(2).exec(&mut connection)?;
         Ok(connection)
     }
+}
+
+/// Connects to the node that this Sentinel names.
+fn connect_to_master(sentinel: &redis::Client) -> RedisResult<Connection> {
+    let mut connection = sentinel.get_connection_with_timeout(CONNECT_TIMEOUT)?;
+    connection.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+    let master: (String, u16) =
+        redis::cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg("mymaster").query(&mut connection)?;
+    redis::Client::open(master)?.get_connection_with_timeout(CONNECT_TIMEOUT)
 }
 
 fn is_temporary(error: &RedisError) -> bool {

@@ -1,4 +1,4 @@
-//! The programs in `examples/` on three real nodes, of which the one that they are connected to is killed.
+//! The programs in `examples/` on three real nodes, of which the one that they are connected to is killed or hangs.
 
 #![allow(clippy::duplicate_mod, reason = "each example is a program of its own, and includes the shared client")]
 
@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use redis::{Connection, InfoDict, RedisResult};
 
 use crate::clients::sentinel::wait_for_sentinels;
-use crate::harness::{Cluster, Layout, TIMEOUT, poll};
+use crate::harness::{Cluster, Layout, Signal, TIMEOUT, poll};
 
 const LONG_LEASE_MS: u64 = 3_600_000;
 
@@ -78,6 +78,19 @@ fn the_lock_keeps_its_owner_when_a_node_dies() {
     assert_eq!(lock::try_acquire(&mut client, "alice", LONG_LEASE_MS), Ok(Some(first)), "a repeated attempt");
     lock::release(&mut client, "alice").unwrap();
     assert_eq!(lock::try_acquire(&mut client, "bob", LONG_LEASE_MS), Ok(Some(first + 1)));
+}
+
+#[test]
+fn the_shared_client_passes_over_a_node_that_hangs() {
+    let (cluster, mut sentinels) = start();
+    let mut client = cache::client::Client::new(&sentinels).unwrap();
+    let master = client.retry(|redis| node_of(&cluster, redis)).unwrap();
+    sentinels.swap(0, master);
+
+    cluster.node(master).signal(Signal::Stop);
+
+    let mut client = cache::client::Client::new(&sentinels).unwrap();
+    assert_ne!(client.retry(|redis| node_of(&cluster, redis)).unwrap(), master);
 }
 
 #[test]
