@@ -3,6 +3,7 @@
 
 # The release of conda-forge's redis-server that the tests compare with, beside Redis 7.0.
 REDIS_8_VERSION=8.8.0
+HELM_PREFIX=$ROOT/target/helm-$HELM_VERSION
 
 # note_missing_server VARIABLE NAME VERSION: notes NAME-server, unless VARIABLE has its path or it can be installed.
 note_missing_server() {
@@ -20,6 +21,19 @@ export_server() {
     export "$1=$ROOT/target/$2-$3/bin/$2-server"
 }
 
+note_missing_helm() {
+    if ! command -v "${RINGKV_HELM:-helm}" >/dev/null && [[ ! -x $HELM_PREFIX/bin/helm ]] && ! command -v micromamba >/dev/null; then
+        note_missing helm 'put it on the PATH, or install micromamba, with which this script fetches it'
+    fi
+}
+
+# Installs the Helm that renders the chart in the tests and sets RINGKV_HELM to its path, unless the machine has one.
+export_helm() {
+    if command -v "${RINGKV_HELM:-helm}" >/dev/null; then return; fi
+    [[ -x $HELM_PREFIX/bin/helm ]] || install_packages "$HELM_PREFIX" "kubernetes-helm=$HELM_VERSION"
+    export RINGKV_HELM=$HELM_PREFIX/bin/helm
+}
+
 note_missing_servers() {
     note_missing_tools redis-cli:redis-tools redis-server openssl rclone haproxy
     if command -v redis-server >/dev/null && [[ $(redis-server --version) != *' v=7.0.'* ]]; then
@@ -27,6 +41,7 @@ note_missing_servers() {
     fi
     note_missing_server RINGKV_REDIS_8 redis "$REDIS_8_VERSION"
     note_missing_server RINGKV_VALKEY_9 valkey "$VALKEY_VERSION"
+    note_missing_helm
 }
 
 note_missing_node() {
@@ -72,6 +87,7 @@ require_tools_of() {
     if needs_servers "$@"; then
         export_server RINGKV_REDIS_8 redis "$REDIS_8_VERSION"
         export_server RINGKV_VALKEY_9 valkey "$VALKEY_VERSION"
+        export_helm
     fi
     export RINGKV_ALL_TESTS=1
 }

@@ -20,24 +20,18 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 PROGRAMS=(helm helm3 etcd kube-apiserver kube-controller-manager kube-scheduler bwrap rclone)
-PACKAGES=(kubernetes-helm=4.2 etcd kubernetes-server=1.34 bubblewrap rclone)
+PACKAGES=("kubernetes-helm=$HELM_VERSION" etcd kubernetes-server=1.34 bubblewrap rclone)
 SECONDS_MAX=3600
 # unshare ignores SIGTERM, so clean_up need not wait before it kills it.
 CHILD_SECONDS_MAX=1
 SCENARIO=''
 
-# install_packages DIRECTORY PACKAGE...
-install_packages() {
-    say "installing ${*:2} from conda-forge into $1"
-    run_interruptible micromamba create --quiet --yes --prefix "$ROOT/$1" --override-channels --channel conda-forge "${@:2}"
-}
-
 require_kubernetes() {
     PATH=$ROOT/target/kubernetes/bin:$PATH
     if hash "${PROGRAMS[@]}" 2>/dev/null; then return; fi
     command -v micromamba >/dev/null || die "install micromamba, or put these programs on the PATH: ${PROGRAMS[*]}"
-    install_packages target/kubernetes "${PACKAGES[@]}"
-    install_packages target/helm3 kubernetes-helm=3.19
+    install_packages "$ROOT/target/kubernetes" "${PACKAGES[@]}"
+    install_packages "$ROOT/target/helm3" kubernetes-helm=3.19
     ln -sf ../../helm3/bin/helm "$ROOT/target/kubernetes/bin/helm3"
 }
 

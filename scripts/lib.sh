@@ -28,6 +28,8 @@ START_TRIES=5
 # What a release build takes from scratch; see docs/internals/building.md.
 FIRST_BUILD_MINUTES='5 to 13'
 BUILD_MEMORY_GIB=3
+# The release of conda-forge's Helm with which the chart is tested.
+HELM_VERSION=4.2
 # The release of conda-forge's valkey-server that the benchmarks compare with.
 VALKEY_VERSION=9.1.0
 # The release from which a running cluster can be upgraded, 0.6.0, and where scripts/upgrade.sh keeps its binary.
@@ -594,13 +596,17 @@ find_valkey_of_pypi() {
         "install micromamba to compare with that build"
 }
 
+# install_packages DIRECTORY PACKAGE...: has micromamba install these packages of conda-forge there.
+install_packages() {
+    say "installing ${*:2} from conda-forge into ${1#"$ROOT"/}"
+    run_interruptible timeout 600 micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" \
+        || die "micromamba could not install ${*:2}, see above"
+}
+
 # install_server NAME VERSION: has micromamba install conda-forge's NAME-server into target/NAME-VERSION, unless it is there.
 install_server() {
     local prefix=$ROOT/target/$1-$2
-    if [[ -x $prefix/bin/$1-server ]]; then return; fi
-    say "installing $1-server $2 from conda-forge into ${prefix#"$ROOT"/}"
-    timeout 300 micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge \
-        "$1-server=$2" </dev/null || die "micromamba could not install $1-server $2, see above"
+    [[ -x $prefix/bin/$1-server ]] || install_packages "$prefix" "$1-server=$2"
 }
 
 # Sets VALKEY to conda-forge's valkey-server, which is built with jemalloc, as Valkey is by default. Without micromamba,
