@@ -37,6 +37,8 @@ async fn fail_disk(cluster: &TestCluster, node: usize) {
     let key = ["small", "a", "b", "c", "d"].into_iter().find(is_kept).expect("it keeps one of these keys");
     cluster.call(0, &format!("SET {key} 1")).await;
     cluster.wait_until("the log fails", |cluster| !cluster.node(node).replica().is_disk_well()).await;
+    // It closes the connections whose requests have begun by then.
+    cluster.sleep_ms(10).await;
 }
 
 /// A cluster in which [`FULL`] has declined most writes of its own clients.
