@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringkv::config::AppendFsync;
 use ringkv::mutation::Mutation;
+use ringkv::topology::{ChangeRequest, ClusterState};
 use tokio::time::Instant;
 
 use crate::support::cluster::client::Client;
 use crate::support::cluster::members::{join, leave, tags};
-use crate::support::cluster::{Setup, TestCluster};
+use crate::support::cluster::{Setup, TestCluster, index};
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -267,44 +269,87 @@ async fn a_change_that_cannot_work_is_refused() {
     refusal(&cluster, "node-4 does not answer").await;
 }
 
-/// Three nodes with R = 1 and without hints. Node 2 was cut off during the moves, and has just learnt that they have ended.
-async fn after_missed_moves(setup: Setup) -> Arc<TestCluster> {
-    let cluster = filled(setup.hint_bytes_max(0)).await;
-    until_switch(&cluster).await;
-    cluster.node(2).local().membership.until(|state| state.former_tags.is_some()).await;
-    cluster.isolate(2);
-    cluster.node(0).local().membership.until(|state| state.former_tags.is_none()).await;
-    cluster.network.heal_all();
-    cluster.node(2).local().membership.until(|state| state.former_tags.is_none()).await;
-    cluster.until_linked().await;
-    cluster
+/// The node that misses the moves.
+const ABSENT: usize = 2;
+
+/// Changes the rules so, while [`ABSENT`] is cut off during the moves. Returns when it has learnt that they have ended
+/// from the node `reached`, which is the only one that it reaches by then.
+async fn miss_moves(cluster: &TestCluster, change: &ChangeRequest, reached: usize) {
+    let has_former_rules = |state: &ClusterState| state.former_tags.is_some();
+    cluster.request(0, change).await.unwrap();
+    cluster.node(ABSENT).local().membership.until(has_former_rules).await;
+    cluster.isolate(ABSENT);
+    cluster.node(reached).local().membership.until(has_former_rules).await;
+    cluster.node(reached).local().membership.until(|state| !has_former_rules(state)).await;
+    // It gets the epoch, but no record.
+    cluster.network.set_delay(index(ABSENT), index(reached), Duration::from_millis(20));
+    cluster.network.heal(index(ABSENT), index(reached));
+    cluster.node(ABSENT).local().membership.until(|state| !has_former_rules(state)).await;
+}
+
+fn unrepaired(nodes: u16) -> Setup {
+    Setup::new(nodes, (3, 2, 1)).hint_bytes_max(0).without_anti_entropy()
+}
+
+/// Each way to read keys that exist has to fail at this node.
+async fn assert_no_key_is_denied(cluster: &TestCluster, node: usize) {
+    let mut client = cluster.connect(node);
+    client.expect_quorum_errors();
+    // The first read may wait for its peers in vain. The later ones know that they are down.
+    for command in ["GET a:1", "GET a:2", "TTL a:3", "EXISTS a:4", "STRLEN a:5", "MGET a:6 a:7", "HLEN a:8"] {
+        let reply = ask(&mut client, command).await;
+        assert!(reply.starts_with("-NOQUORUM"), "{command}: {reply}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_missed_the_moves_does_not_deny_a_key_on_its_own() {
-    let cluster = after_missed_moves(Setup::new(3, (3, 2, 1)).without_anti_entropy()).await;
-    cluster.isolate(2);
-    let mut client = cluster.connect(2);
-    client.expect_quorum_errors();
-    // The first read waits for its peers in vain. The later ones know that they are down.
-    for command in ["GET a:1", "GET a:2", "TTL a:3", "EXISTS a:4", "STRLEN a:5", "MGET a:6 a:7"] {
-        let reply = ask(&mut client, command).await;
-        assert!(reply.starts_with("-NOQUORUM 1 of 2 replicas answered"), "{command}: {reply}");
-        cluster.until_unlinked(2).await;
-    }
+    let cluster = filled(unrepaired(3)).await;
+    miss_moves(&cluster, &tags(&cluster, "x=a:"), 0).await;
+    cluster.isolate(ABSENT);
+    assert_no_key_is_denied(&cluster, ABSENT).await;
     cluster.network.heal_all();
     cluster.until_linked().await;
     cluster.crash(0);
-    assert_all_exist(&cluster, 2).await;
-    assert_eq!(ask(&mut cluster.connect(2), "EXISTS a:absent").await, ":0");
+    assert_all_exist(&cluster, ABSENT).await;
+    assert_eq!(ask(&mut cluster.connect(ABSENT), "EXISTS a:absent").await, ":0");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_fetched_the_moved_keys_answers_on_its_own_again() {
-    let cluster = after_missed_moves(Setup::new(3, (3, 2, 1))).await;
-    cluster.crash(0);
-    cluster.sleep_ms(10_000).await;
-    cluster.isolate(2);
-    assert_all_exist(&cluster, 2).await;
-    assert_eq!(ask(&mut cluster.connect(2), "EXISTS a:absent").await, ":0");
+    let cluster = filled(unrepaired(3)).await;
+    miss_moves(&cluster, &tags(&cluster, "x=a:"), 1).await;
+    cluster.sleep_ms(2000).await;
+    cluster.isolate(ABSENT);
+    assert_all_exist(&cluster, ABSENT).await;
+    assert_eq!(ask(&mut cluster.connect(ABSENT), "EXISTS a:absent").await, ":0");
+}
+
+/// The keys move back to where the first change has left their tombstones.
+#[tokio::test(start_paused = true)]
+async fn a_tombstone_from_an_earlier_move_denies_no_key() {
+    let cluster = filled(unrepaired(3)).await;
+    until_switch(&cluster).await;
+    cluster.sleep_ms(2000).await;
+    miss_moves(&cluster, &tags(&cluster, ""), 0).await;
+    cluster.isolate(ABSENT);
+    assert_no_key_is_denied(&cluster, ABSENT).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_has_missed_the_moves_denies_no_key_to_a_node_without_a_copy() {
+    let cluster = filled(unrepaired(5)).await;
+    let tag = cluster.key_kept_by(&[0, 1, ABSENT]);
+    miss_moves(&cluster, &tags(&cluster, &format!("{tag}=a:")), 4).await;
+    cluster.sleep_ms(2000).await;
+    for replica in [0, 1] {
+        cluster.network.cut(index(4), index(replica));
+    }
+    assert_no_key_is_denied(&cluster, 4).await;
+
+    cluster.network.heal(index(ABSENT), index(0));
+    cluster.network.heal(index(ABSENT), index(3));
+    cluster.sleep_ms(5000).await;
+    assert_all_exist(&cluster, 4).await;
+    assert_eq!(ask(&mut cluster.connect(4), "EXISTS a:absent").await, ":0");
 }

@@ -8,8 +8,12 @@
 //!
 //! # What 0.6.0 lacks
 //!
-//! Each place that treats a node of 0.6.0 differently asks for [`Release::V0_7`], and is listed here. There is none
-//! so far.
+//! Each place that treats a node of 0.6.0 differently asks for [`Release::V0_7`], and is listed here.
+//!
+//! * It does not know [`PeerReply::Unsure`](crate::PeerReply::Unsure), and so is told that a key has no value even if
+//!   the replica may have missed its move (`replica/requests/reads.rs`).
+//! * Its scripts list their node's own keys after a barrier, so a call names the node of its client
+//!   (`coordinator/update/request/mod.rs`).
 //!
 //! # What 0.6.0 needs
 //!

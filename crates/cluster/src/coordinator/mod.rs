@@ -203,6 +203,7 @@ impl ConsistentHashingKvStore {
 
         let result = self.replica.store.read(slot, key, now, |lookup| match lookup {
             Lookup::Missing if !self.replica.topology.is_unreplicated() => None,
+            Lookup::Tombstone { .. } if !self.replica.may_deny_keys() => None,
             lookup => Some(found(lookup)),
         });
         if result.is_some() {

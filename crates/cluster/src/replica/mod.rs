@@ -62,7 +62,7 @@ pub(crate) use update::updates::Unserved;
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
-use repair::gap::Gap;
+use repair::moved_keys::MovedKeys;
 use repair::shared::SharedSlots;
 use update::assignments::Assignments;
 use update::lagging_keys::LaggingKeys;
@@ -139,8 +139,8 @@ pub struct Replica {
     log: Option<Arc<Disk>>,
     /// Whether a later epoch than 0 is known. Then versions may be of nodes that have joined.
     has_later_epoch: AtomicBool,
-    /// The copies of keys that have moved to other hash tags, which this node may have missed.
-    pub(crate) moved_keys: Gap,
+    /// Whether this node may lack keys that have moved to other hash tags.
+    pub(crate) moved_keys: MovedKeys,
     peers: NodeTable<PeerInfo>,
     /// The release that this node acts as. Only tests choose another than the current one.
     release: Release,
@@ -181,7 +181,7 @@ impl Replica {
             store,
             log: None,
             has_later_epoch: AtomicBool::new(false),
-            moved_keys: Gap::default(),
+            moved_keys: MovedKeys::default(),
             syncing,
             slow_nodes: SlowNodes::default(),
             broken_links: BrokenLinks::default(),
@@ -352,10 +352,10 @@ impl Replica {
         !self.syncing.contains(slot) || is_on(Mutation::SyncingServesReads)
     }
 
-    /// How many replicas must have no record of a key before a read with R = 1 returns nil. A replica that has missed a move
-    /// has no record of a key that has existed all along, so its nil would not even be an old value.
-    pub(crate) fn misses_needed(&self) -> u16 {
-        if self.moved_keys.is_open() { self.topology.quorum.catch_up_quorum() } else { 1 }
+    /// Whether this replica's word is enough that a key has no value. It is not while the replica may have missed a move.
+    #[inline]
+    pub(crate) fn may_deny_keys(&self) -> bool {
+        !self.moved_keys.may_be_lacking() || self.topology.quorum.stale_limit() == 1
     }
 
     /// Whether this node's acks of writes to `slot` count toward a quorum: not while the slot is syncing or the disk is

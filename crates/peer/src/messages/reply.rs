@@ -56,6 +56,9 @@ pub enum PeerReply {
     /// There is no record of the key, not even a tombstone: a null. To RGET. To RPUBLISH: there are no
     /// subscribers at all, and there will be none for [`IDLE_PROMISE`](ringkv_base::pubsub::IDLE_PROMISE).
     Missing,
+    /// The key has no value here, but the receiver may have missed its move to another hash tag: `+UNSURE version`, with
+    /// the version of its tombstone, or 0 without one. To RGET and RBRIEF of one key, and only from 0.7.0 on.
+    Unsure(Version),
     /// The newest record of the key: an array of version, expiry or `-`, and value; for a tombstone an array of the
     /// version alone. To RGET.
     Record(ReadRecord),
@@ -172,6 +175,7 @@ impl PeerReply {
             Self::StaleSyncing(version) => line(b"-STALESYNCING ", *version, out),
             Self::Promised(version) => line(b"-PROMISED ", *version, out),
             Self::Unstable(version) => line(b"+WITHHELD ", *version, out),
+            Self::Unsure(version) => line(b"+UNSURE ", *version, out),
             Self::WriteReplies(replies) => encode_write_replies(replies, out),
             Self::StepReplies(replies) => {
                 let mut frames = Vec::new();
@@ -317,6 +321,7 @@ fn from_simple(text: &[u8]) -> Result<PeerReply, ReplyError> {
         b"SYNCING" => Some(PeerReply::Syncing),
         [b'L', b'I', b'V', b'E', b' ', version @ ..] => prior(version, true),
         [b'G', b'O', b'N', b'E', b' ', version @ ..] => prior(version, false),
+        _ if let Some(version) = text.strip_prefix(b"UNSURE ") => Version::parse(version).map(PeerReply::Unsure),
         _ => text.strip_prefix(b"WITHHELD ").and_then(Version::parse).map(PeerReply::Unstable),
     };
     reply.ok_or_else(|| unexpected("the status", text))
@@ -445,6 +450,7 @@ mod tests {
             (versions(), any::<bool>()).prop_map(|(version, live)| PeerReply::Prior { version, live }),
             versions().prop_map(PeerReply::Stale),
             versions().prop_map(PeerReply::StaleSyncing),
+            versions().prop_map(PeerReply::Unsure),
             versions().prop_map(PeerReply::Promised),
             versions().prop_map(PeerReply::Unstable),
             "[ -~]{0,40}".prop_map(PeerReply::Drift),

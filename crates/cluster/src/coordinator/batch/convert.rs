@@ -35,6 +35,7 @@ pub(super) fn revert_reply(reply: Result<PeerReply, LinkFault>) -> Result<(), St
 pub(super) fn read_reply(reply: Result<PeerReply, LinkFault>) -> ReadReply {
     match reply {
         Ok(PeerReply::Missing) => ReadReply::Missing,
+        Ok(PeerReply::Unsure(version)) => ReadReply::Unsure(version),
         Ok(PeerReply::Record(record)) => ReadReply::Found(record),
         Ok(PeerReply::Unstable(_)) => ReadReply::Undecided,
         Ok(PeerReply::Promised(version)) => ReadReply::Accepted(version),
@@ -52,7 +53,9 @@ pub(super) fn prepare_reply(reply: Result<PeerReply, LinkFault>) -> PrepareReply
         other => match read_reply(other) {
             ReadReply::Missing => PrepareReply::Granted(None),
             ReadReply::Found(found) => PrepareReply::Granted(Some(found)),
-            ReadReply::Undecided | ReadReply::Accepted(_) | ReadReply::Uncounted(_) => PrepareReply::Uncounted,
+            ReadReply::Unsure(_) | ReadReply::Undecided | ReadReply::Accepted(_) | ReadReply::Uncounted(_) => {
+                PrepareReply::Uncounted
+            }
         },
     }
 }
@@ -84,6 +87,7 @@ pub(in crate::coordinator) fn refusal_reason(reply: &PeerReply) -> String {
         | PeerReply::StaleSyncing(_)
         | PeerReply::Unstable(_)
         | PeerReply::Missing
+        | PeerReply::Unsure(_)
         | PeerReply::Record(_)
         | PeerReply::ReadResults(_)
         | PeerReply::Keys { .. }

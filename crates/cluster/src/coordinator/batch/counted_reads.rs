@@ -41,6 +41,7 @@ impl Batch<'_> {
         let summary = |info| if needed == 1 { Some(Summary::from(info)) } else { Summary::of_unloaded(info, true) };
         let summary = |info| summary(info).filter(|_| read.is_brief);
         let local_reply = is_served_here.then(|| coordinator.local_read_reply(quorum, *slot, key, summary, now));
+        let is_unsure = matches!(local_reply, Some(ReadReply::Unsure(_)));
         if let Some((here, reply)) =
             here.zip(local_reply).filter(|(_, reply)| matches!(reply, ReadReply::Found(_) | ReadReply::Missing))
         {
@@ -52,8 +53,8 @@ impl Batch<'_> {
             }
             read.add_reply(here, found);
         }
-        if read.is_exhaustive && !coordinator.replica.slow_nodes.is_empty() {
-            // The state machine knows when it can do without slow replicas.
+        if is_unsure || read.is_exhaustive && !coordinator.replica.slow_nodes.is_empty() {
+            // The state machine knows what an unsure reply is worth, and when it can do without slow replicas.
             self.recover_read(operation);
             return self.advance_read(operation, builder, now);
         }
@@ -74,11 +75,10 @@ impl Batch<'_> {
                 builder.push_read(node, key, is_brief, ReplyTarget { operation, kind: RequestKind::Read { round: 0 } });
             }
         }
-        let may_lack_misses = read.is_exhaustive && read.asked() < coordinator.replica.misses_needed().into();
-        if read.is_exhaustive && read.replied != 0 && read.awaited == 0 && !may_lack_misses {
+        if read.is_exhaustive && read.replied != 0 && read.awaited == 0 {
             return self.complete_read(operation, None, now);
         }
-        if read.asked() < needed || may_lack_misses {
+        if read.asked() < needed {
             // Too few are healthy, so suspects have to be asked as well.
             self.recover_read(operation);
             self.advance_read(operation, builder, now);
@@ -141,7 +141,6 @@ impl Batch<'_> {
         let reachable = order.iter().map(|&node| coordinator.is_eligible(node, *slot));
         let mut progress = Box::new(ReadProgress::new(quorum, reachable));
         progress.is_brief = *is_brief;
-        progress.misses_min = coordinator.replica.misses_needed();
         progress.replies_min = if CountedRead::supports(quorum) { *replies_min } else { quorum.catch_up_quorum() };
         let slow = (0..order.len()).filter(|&replica| coordinator.replica.slow_nodes.contains(order[replica]));
         progress.set_slow(slow, self.quorum.write.min(coordinator.quorum().write));

@@ -6,7 +6,7 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
 use ringkv_base::value::ValueInfo;
-use ringkv_peer::{Health, PeerRequest, ReadValue, Summary};
+use ringkv_peer::{Health, PeerRequest, ReadRecord, ReadValue, Summary};
 use smallvec::SmallVec;
 
 use super::Batch;
@@ -169,6 +169,11 @@ impl ConsistentHashingKvStore {
             _ => store.read_decided(slot, key, now, |lookup| copy_record(lookup, summary)),
         };
         match found {
+            Ok(found @ (None | Some(ReadRecord { value: None, .. })))
+                if quorum.read == 1 && !self.replica.may_deny_keys() =>
+            {
+                ReadReply::Unsure(found.map(|tombstone| tombstone.version).unwrap_or_default())
+            }
             Ok(found) => found.map_or(ReadReply::Missing, ReadReply::Found),
             Err(_) => self.replica.accepted_version(slot, key, now).map_or(ReadReply::Undecided, ReadReply::Accepted),
         }

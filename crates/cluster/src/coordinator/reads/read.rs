@@ -1,7 +1,7 @@
 //! One read on its way to its quorum, as a plain state machine: no I/O, no clock.
 //!
 //! With R = 1, the first record found is the result, and nil is returned only if no reachable replica has a record.
-//! After keys have moved to other hash tags, N - W + 1 replicas have to say so for a while.
+//! Replicas that may have missed a move are *unsure* of that, and it takes N - W + 1 of them.
 //! Slow replicas are not waited for if the others include one of every write quorum.
 //! With R > 1, the newest of R records is the result. Unless a write quorum is known to have it, it is written back
 //! first (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995), so that no later read
@@ -29,6 +29,8 @@ pub(crate) enum ReadReply {
     Found(ReadRecord),
     /// It has no record of the key.
     Missing,
+    /// It has no value, but may have missed the move of the key. The version is that of its tombstone, or 0 without one.
+    Unsure(Version),
     /// It has a record of a transaction that may not be decided, and withholds it.
     Undecided,
     /// The same, but the reply counts once another replica has shown this version or a newer one.
@@ -107,8 +109,8 @@ pub(crate) struct ReadProgress {
     pub(crate) is_brief: bool,
     /// With R = 1: the result is the newest of so many replies, or of all that come.
     pub(crate) replies_min: u16,
-    /// With R = 1: the result is nil only if so many replicas have no record.
-    pub(crate) misses_min: u16,
+    /// Whether a replica has shown a record, or is sure that it has none.
+    has_sure_reply: bool,
     quorum: Quorum,
     replicas: SmallVec<[ReplicaState; 5]>,
     /// The slow replicas.
@@ -152,7 +154,7 @@ impl ReadProgress {
         Self {
             is_brief: false,
             replies_min: 1,
-            misses_min: 1,
+            has_sure_reply: false,
             quorum,
             replicas,
             slow: Vec::new(),
@@ -240,6 +242,7 @@ impl ReadProgress {
         if round != self.round {
             return;
         }
+        self.has_sure_reply |= matches!(reply, ReadReply::Found(_) | ReadReply::Missing);
         if let Phase::Checking { outstanding, holders } = &mut self.phase {
             *outstanding -= 1;
             // Any other reply leaves the earlier one in place, so the read keeps its quorum.
@@ -257,6 +260,8 @@ impl ReadProgress {
         self.replicas[replica] = match reply {
             ReadReply::Found(found) => ReplicaState::Found(found),
             ReadReply::Missing => ReplicaState::Missing,
+            ReadReply::Unsure(version) if version == Version::default() => ReplicaState::Missing,
+            ReadReply::Unsure(version) => ReplicaState::Found(ReadRecord { version, expires_at: None, value: None }),
             ReadReply::Accepted(version) => {
                 self.is_undecided = true;
                 ReplicaState::Accepted(version)
@@ -309,9 +314,12 @@ impl ReadProgress {
     /// R = 1: the first record found is the result, unless more replies are needed.
     fn evaluate_first(&mut self) -> ReadAction {
         let missing = self.count(|replica| matches!(replica, ReplicaState::Missing));
-        let lacking = self.replies_min.saturating_sub(self.reply_count());
+        let replies = self.reply_count();
+        let needed = if self.has_sure_reply || replies == 0 { 1 } else { self.quorum.catch_up_quorum() };
+        let lacking = self.replies_min.max(needed).saturating_sub(replies);
+        let may_end = replies >= needed && !self.is_undecided;
         if let Some(newest) = self.newest_found() {
-            if lacking == 0 || !self.is_undecided && !self.replicas.iter().any(ReplicaState::may_reply) {
+            if lacking == 0 || may_end && !self.replicas.iter().any(ReplicaState::may_reply) {
                 let newest = newest.clone();
                 return self.ask_for_string(&newest).unwrap_or_else(|| {
                     self.disagreement.stale += u64::from(missing);
@@ -330,8 +338,8 @@ impl ReadProgress {
         match asked.is_empty() {
             false => ReadAction::Ask(asked),
             true if self.awaited() > 0 => ReadAction::Wait,
-            true if missing >= self.misses_min && !self.is_undecided => self.done(Outcome::Read(None)),
-            true => self.no_quorum(missing, self.misses_min),
+            true if may_end => self.done(Outcome::Read(None)),
+            true => self.no_quorum(replies, needed),
         }
     }
 

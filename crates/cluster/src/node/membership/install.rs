@@ -24,7 +24,7 @@ use crate::disk::KeptLog;
 use crate::node::Node;
 use crate::node::repair::exclusion::{absence, discard};
 use crate::node::repair::tombstone_gc::in_flight_ms;
-use crate::node::repair::{anti_entropy, catch_up};
+use crate::node::repair::{anti_entropy, catch_up, missed_moves};
 use crate::replica::{Replica, hints};
 
 /// An epoch that could not be saved is tried so often in each `request_timeout`. Clients may be waiting for it.
@@ -100,6 +100,9 @@ impl Installer<'_> {
         self.repairs.spawn(task::boxed(hints::run(Arc::clone(self.replica), peers())));
         self.repairs.spawn(task::boxed(anti_entropy::run(local(), peers(), self.anti_entropy_interval)));
         self.repairs.spawn(task::boxed(absence::run(local(), peers())));
+        if self.replica.moved_keys.are_unmerged() && self.local.membership.state().former_tags.is_none() {
+            self.repairs.spawn(task::boxed(missed_moves::fetch(local(), peers())));
+        }
     }
 
     fn start_copying(&mut self, state: Arc<ClusterState>) {
@@ -158,8 +161,8 @@ impl Installer<'_> {
             self.repairs.shutdown().await;
             self.peers.set_members(replica.number, topology.members());
         }
-        if before.former_tags.is_some() && next.former_tags != before.former_tags {
-            replica.moved_keys.open(Instant::now());
+        if next.former_tags != before.former_tags || next.settings.tag_changes != before.settings.tag_changes {
+            replica.moved_keys.set_unmerged(true);
         }
         let (paused_at, is_announcing) = self.local.membership.change_view(|view| {
             let paused_at = view.paused_at;

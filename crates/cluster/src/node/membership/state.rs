@@ -194,7 +194,9 @@ impl Membership {
             if view.awaits_other_tags() {
                 self.replica.topology.expect_tags();
             }
-            self.tags.set_hold(view.hold(process));
+            let hold = view.hold(process);
+            self.replica.moved_keys.set_moving(hold.is_some());
+            self.tags.set_hold(hold);
             let admitted = view.admitted(process);
             if *self.admitted.read() != admitted {
                 *self.admitted.write() = admitted;

@@ -148,22 +148,10 @@ impl AntiEntropy {
             }
         }
         self.local.repairs.end_round(slots_left);
-        self.replica.moved_keys.close_if(|since| self.has_agreed_after(since));
         // A node that copies slots may have a value whose tombstone it has yet to fetch.
         if self.local.membership.state().change.is_none() {
             self.gc_tombstones().await;
         }
-    }
-
-    /// Whether each slot of this node has been found equal on N - W + 1 replicas after this time.
-    fn has_agreed_after(&self, since: Instant) -> bool {
-        let moment = self.moment_of(since);
-        let has_not_agreed = |node| {
-            let peer = self.comparisons.iter().position(|other| other.node == node);
-            peer.is_some_and(|peer| !self.tombstone_gc.has_agreed_on_each_slot(peer, moment))
-        };
-        let topology = &self.replica.topology;
-        topology.every_slot_keeps(topology.quorum.catch_up_quorum(), &has_not_agreed)
     }
 
     /// Compares with one peer; `None` if the comparison could not be finished.
@@ -364,11 +352,7 @@ impl AntiEntropy {
 
     /// Milliseconds since the start, from 1 on: for [`TombstoneGc`] 0 is before all moments.
     fn monotonic_ms(&self) -> u64 {
-        self.moment_of(Instant::now())
-    }
-
-    fn moment_of(&self, instant: Instant) -> u64 {
-        1 + u64::try_from(instant.saturating_duration_since(self.began).as_millis()).unwrap_or(u64::MAX - 1)
+        1 + u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX - 1)
     }
 
     /// The monotonic time and the wall clock. Restarts all GC proofs if the wall clock was set.

@@ -10,7 +10,9 @@ pub(super) mod exclusion;
 pub(super) mod fetch;
 mod lag;
 pub(super) mod large_values;
+pub(super) mod missed_moves;
 mod progress;
+mod source;
 pub(super) mod tombstone_gc;
 
 pub use compare::PeerAgreement;

@@ -111,11 +111,6 @@ impl TombstoneGc {
         self.peers[peer].agreed_at[range].fill(moment);
     }
 
-    /// Whether each slot that is shared with a peer has been found equal after this moment.
-    pub(super) fn has_agreed_on_each_slot(&self, peer: usize, after: u64) -> bool {
-        self.peers[peer].agreed_at.iter().all(|&moment| moment > after)
-    }
-
     /// Restarts the proofs of a peer's slots: it is unreachable, or was so lately, or is another process.
     pub(super) fn reset_peer(&mut self, peer: usize, (moment, now): (u64, UnixMs)) {
         for slot in &self.peers[peer].slots {

@@ -2,7 +2,7 @@
 
 pub(super) mod convergence;
 mod digests;
-pub(super) mod gap;
+pub(super) mod moved_keys;
 pub(super) mod shared;
 pub(super) mod syncing_slots;
 pub(crate) mod whole_slot;

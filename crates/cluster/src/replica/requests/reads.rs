@@ -4,7 +4,9 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Base, Version};
-use ringkv_peer::{CheckedKey, Difference, Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
+use ringkv_peer::{
+    CheckedKey, Difference, Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Release, Summary,
+};
 use ringkv_store::{BriefLookups, Lookup, PREFETCH_KEYS_MAX};
 
 use super::payloads::{Trees, encode_lookup};
@@ -33,7 +35,15 @@ impl Replica {
         if self.is_peer_syncing(from) && (trees == Trees::Whole || is_on(Mutation::SyncingNodeReadsUndecided)) {
             return self.store.read(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
         }
-        let read = self.store.read_decided(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
+        let read = self.store.read_decided(slot, key, now, |lookup| match lookup {
+            Lookup::Missing | Lookup::Tombstone { .. }
+                if !self.may_deny_keys() && trees != Trees::Whole && self.peer_has(from, Release::V0_7) =>
+            {
+                PeerReply::Unsure(lookup.version().unwrap_or_default()).encode(out);
+                None
+            }
+            lookup => encode_lookup(lookup, trees, out),
+        });
         read.unwrap_or_else(|undecided| {
             match self.store.is_transaction(undecided) {
                 true => self.settle_conflicts(key, Version::default(), now),
@@ -118,6 +128,8 @@ impl Replica {
                     continue;
                 }
                 let read = self.store.read_decided(slot, key, now, |lookup| match lookup {
+                    // Only the reply for a single key can say that it is unsure.
+                    Lookup::Missing | Lookup::Tombstone { .. } if !self.may_deny_keys() => results.push_omitted(),
                     Lookup::Missing => results.push_missing(),
                     Lookup::Tombstone { version } => results.push_record(version, None, None),
                     Lookup::Live(record) if let Some(stub) = record.unloaded() => {

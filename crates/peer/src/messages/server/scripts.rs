@@ -47,7 +47,7 @@ impl<'a> ScriptRequest<'a> {
     }
 }
 
-/// A step of the barrier with this number (`command/services/scripting/barrier.rs`).
+/// A step of the barrier with this number (`command/services/pubsub/barrier.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BarrierRequest {
     /// Asks the receiver to make a round trip to all its peers: `RBARRIER BEGIN number`.

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
-use ringkv_base::version::{DigestKind, Hlc, Incarnation};
-use ringkv_peer::{Digest, DigestState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest};
+use ringkv_base::version::Hlc;
+use ringkv_peer::{NodeCommunicator, PeerReply};
 use tokio::time::{Instant, sleep};
 
 use crate::node::Node;
 use crate::node::membership::{AbsenceStage, Exclusions};
-use crate::node::repair::fetch::{FetchResult, Fetcher, Purpose};
+use crate::node::repair::source::Source;
 use crate::replica::Replica;
 
 /// Whether the cluster can do without the `absent` nodes: each slot keeps a quorum, and they have none among themselves.
@@ -92,61 +91,19 @@ fn absent_members(local: &Node) -> Vec<NodeNumber> {
 async fn cover(local: &Arc<Node>, peers: &Arc<dyn NodeCommunicator>, absent: &[NodeNumber]) -> bool {
     let replica = &local.replica;
     let present = replica.topology.numbers().filter(|node| !absent.contains(node));
-    let mut sources: Vec<_> =
-        present.map(|node| Source { node, slots: replica.shared_with(node).to_vec(), up_to: None }).collect();
+    let mut sources: Vec<_> = present.map(|node| Source::new(replica, node)).collect();
     loop {
         // The first wait lets the writes end that have an absent node in their quorum.
         sleep(replica.config.request_timeout()).await;
         if absent_members(local) != absent || !may_exclude(replica, absent) {
             return false;
         }
-        for source in sources.iter_mut().filter(|source| !source.slots.is_empty()) {
+        for source in sources.iter_mut().filter(|source| !source.is_merged()) {
             source.merge(local, peers).await;
         }
         // The absent nodes will discard their copies, so this one has to be on the disk first.
-        if sources.iter().all(|source| source.slots.is_empty()) && local.persistence.make_durable().await.is_ok() {
+        if sources.iter().all(Source::is_merged) && local.persistence.make_durable().await.is_ok() {
             return true;
         }
     }
-}
-
-/// A present member.
-struct Source {
-    node: NodeNumber,
-    /// Its slots that are not merged yet.
-    slots: Vec<Slot>,
-    /// Its clock when it was first asked. No absent node has acknowledged a later write.
-    up_to: Option<Hlc>,
-}
-
-impl Source {
-    /// Tries once to merge each slot that is left.
-    async fn merge(&mut self, local: &Arc<Node>, peers: &Arc<dyn NodeCommunicator>) {
-        let Some(clock) = self.remove_equal_slots(&local.replica, &**peers).await else { return };
-        let purpose = Purpose::Cover(*self.up_to.get_or_insert(clock));
-        let mut fetcher = Fetcher::new(Arc::clone(local), Arc::clone(peers), purpose);
-        let wanted = self.slots.iter().map(|&slot| (slot, Incarnation::default()));
-        let mut results = fetcher.fetch_slots(self.node, wanted, None).await.into_iter();
-        self.slots.retain(|_| !matches!(results.next(), Some(FetchResult::Merged(_))));
-    }
-
-    /// Returns the member's clock; `None` if it does not reply.
-    async fn remove_equal_slots(&mut self, replica: &Replica, peers: &dyn NodeCommunicator) -> Option<Hlc> {
-        let mut message = PeerMessage::new();
-        message.push(&PeerRequest::SlotDigests { slots: self.slots.clone(), kind: DigestKind::Keyed });
-        message.push(&PeerRequest::Clock);
-        let mut replies = peers.exchange(self.node, message).await.replies;
-        let PeerReply::Integer(clock) = replies.pop()? else { return None };
-        let theirs = digests_in(replies.pop()?)?;
-        let ours = digests_in(replica.slot_digests(&self.slots, DigestKind::Keyed, replica.wall.now()))?;
-        let is_equal =
-            |(ours, theirs): (Digest, Digest)| ours.sum == theirs.sum && theirs.state != DigestState::Syncing;
-        let mut pairs = ours.into_iter().zip(theirs);
-        self.slots.retain(|_| !pairs.next().is_some_and(is_equal) && !is_on(Mutation::AbsenceIsNotCovered));
-        Some(Hlc(clock))
-    }
-}
-
-fn digests_in(reply: PeerReply) -> Option<Vec<Digest>> {
-    if let PeerReply::Digests { digests, .. } = reply { Some(digests) } else { None }
 }

@@ -50,8 +50,8 @@ pub(in crate::node) enum Purpose {
     /// Two replicas differ. A tombstone is fetched only if it replaces something here: digests do not count tombstones,
     /// and replicas would pass useless ones to each other for ever instead of dropping them.
     Repair,
-    /// The same before an absent node is excluded. A key that is newer here than this time needs nothing, so a busy slot
-    /// gets done, too.
+    /// As a repair, before an absent node is excluded or after keys have moved. A key that is newer here than this time
+    /// needs nothing, so a busy slot gets done, too.
     Cover(Hlc),
     /// This node is about to keep the slot, or to count for more in it. Each record has to be here in the end.
     Move,
