@@ -4,9 +4,9 @@
 //! sockets, threads and signals. It must not know what a data command does or how a quorum is counted. The product and
 //! the simulation build their nodes with the same constructor, and a panic in one connection never ends the node.
 //!
-//! # What is stable
+//! # What other programs can use
 //!
-//! ringkv is a program. The items that the examples in this documentation use keep working from release to release:
+//! ringkv is a program. Other Rust programs can use the items that the examples in this documentation show:
 //!
 //! * [`ring`]: [`HashRing`](ring::HashRing), [`Slot`](ring::Slot), [`ScanPosition`](ring::ScanPosition), [`crc16`](ring::crc16()) and
 //!   the names and numbers of nodes;
@@ -14,8 +14,8 @@
 //! * [`codec`]: [`RequestDecoder`](codec::RequestDecoder) with its limits, requests and errors;
 //! * [`glob::matches`], [`config::parse_bytes`], [`command::integer::parse_i64`] and [`command::catalog::table::lookup`].
 //!
-//! If one of them moves, its old path stays and is deprecated. **All other items are internal.** So are the crates
-//! `ringkv-*`. They are public for the binary, the tests and the benchmarks, and any release may change or remove them.
+//! The changelog says when one of them changes. **All other items are internal.** So are the crates `ringkv-*`. They
+//! are public for the binary, the tests and the benchmarks, and any release may change or remove them.
 //! This documentation leaves out this crate's internal modules, unless it is built with `RUSTDOCFLAGS='--cfg internal_docs'`.
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]

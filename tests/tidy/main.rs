@@ -5,7 +5,6 @@
 mod cycles;
 mod impls;
 mod manual;
-mod released_examples;
 mod settings_table;
 
 use std::collections::BTreeSet;

@@ -11,10 +11,6 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 
-/// Deprecated: use [`Incarnation`].
-#[deprecated = "use `Incarnation`"]
-pub type StartNumber = Incarnation;
-
 /// Bits of a [`Hlc`] that count events within one millisecond.
 const COUNTER_BITS: u32 = 16;
 /// The readings of the clock within one microsecond.

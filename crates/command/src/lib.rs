@@ -88,15 +88,3 @@ pub use services::scripting::functions::Libraries;
 pub use services::scripting::functions::replication::replicate_functions;
 pub use services::search::{load_indexes, maintain_indexes};
 pub use services::tags::{follow_rules, holding};
-
-/// Deprecated: use `ringkv::glob`.
-#[deprecated = "use `ringkv::glob`"]
-pub mod glob {
-    pub use ringkv_base::util::glob::*;
-}
-
-/// Deprecated: use [`crate::catalog::table`].
-#[deprecated = "use `ringkv::command::catalog::table`"]
-pub mod table {
-    pub use crate::catalog::table::*;
-}

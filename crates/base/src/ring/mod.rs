@@ -33,12 +33,3 @@ pub use scan_position::ScanPosition;
 pub use slot::has_hash_tag;
 pub use slot::{SLOT_COUNT, Slot};
 pub use token::Token;
-
-// A type alias would give a warning where it is used, but `NodeIndex(2)` would not compile with it.
-/// Deprecated: use [`NodeNumber`].
-#[deprecated = "use `NodeNumber`"]
-pub use node::NodeNumber as NodeIndex;
-
-/// Deprecated: use [`ScanPosition`].
-#[deprecated = "use `ScanPosition`"]
-pub type KeyPlace = ScanPosition;
