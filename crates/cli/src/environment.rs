@@ -1,26 +1,26 @@
 //! Environment variables in place of arguments.
 //!
+//! An invalid value stops a node and `ringkv check`, with the name of its variable. So does a misspelt variable for the
+//! password or TLS, since the node would serve without them. Other tools do not need the settings for serving, so a
+//! wrong value there does not stop them. `status --ready` does: it looks for the node that they configure.
+//!
 //! Not every variable called `RINGKV_...` is meant for the node: Kubernetes and `docker --link` describe a service
 //! called `ringkv` by `RINGKV_PORT=tcp://10.96.0.10:6379`, and compose files set empty variables. Both are ignored.
-//! `check`, `ring` and `status` do not need the settings for serving, so a wrong value there does not stop them.
-//! `status --ready` does: it looks for the node that they configure. A node does not start with a misspelt variable for
-//! its password or TLS, since it would serve without them.
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
-use ringkv_base::config::{LoadedConfig, Setting, Source};
+use ringkv_base::config::Setting;
 
 use super::Cli;
 use super::redis_flags::CommandLine;
 use super::spelling::{distance, is_near};
-use super::strict_names::has_strict_variable;
 
-/// The variables that may contain the address of a service, `ringkv` or `ringkv-sentinel`, instead of a port.
-const PORTS: [&str; 2] = ["RINGKV_PORT", "RINGKV_SENTINEL_PORT"];
+/// How the address of a service begins, which Kubernetes and Docker put into the variable `NAME_PORT`.
+const SERVICE_SCHEMES: [&str; 3] = ["tcp://", "udp://", "sctp://"];
 /// How the names of all variables begin.
 const PREFIX: &str = "RINGKV_";
 /// The variables that decide who is served, without [`PREFIX`]. Without `BIND` a node serves only its own machine.
@@ -78,28 +78,11 @@ fn parse_own(words: &[OsString]) -> Result<Cli, clap::Error> {
     }
 }
 
-/// What a node and `ringkv check` say of the variables that they ignore.
-pub(super) fn warnings(cli: &Cli) -> Vec<String> {
-    if !needs_serve_arguments(cli) && !matches!(cli.command, Some(super::Command::Check { .. })) {
-        return Vec::new();
-    }
-    stray_variables().map(|(name, why)| format!("{name} is ignored: {why}")).collect()
-}
-
-/// The variables with invalid values that do not stop a start, each with its mistake.
-fn stray_variables() -> impl Iterator<Item = (&'static str, String)> {
-    Setting::all().filter(|setting| setting.is_of_node() && !has_strict_variable(setting)).filter_map(|setting| {
-        let value = env::var_os(&setting.variable).filter(|value| !value.is_empty())?;
-        let why = setting.set(&mut LoadedConfig::default(), value.as_encoded_bytes(), Source::Flag).err()?;
-        Some((setting.variable.as_str(), why))
-    })
-}
-
 /// The error for a variable that is none of ringkv's, but nearly one of the [`GUARDS`] that is not set.
 fn misspelt_guard() -> Option<clap::Error> {
     let command = Cli::command();
     let is_known = |name: &OsString| all_arguments(&command).any(|arg| arg.get_env() == Some(name));
-    let unknown = env::vars_os().filter(|(name, value)| !is_known(name) && !value.is_empty() && !is_url(value));
+    let unknown = env::vars_os().filter(|(name, value)| !is_known(name) && !is_foreign(name, value));
     unknown.filter_map(|(name, _)| name.into_string().ok()).find_map(|name| {
         let word = name.strip_prefix(PREFIX)?;
         let is_unset = |guard: &str| env::var_os(format!("{PREFIX}{guard}")).is_none_or(|value| value.is_empty());
@@ -112,12 +95,10 @@ fn misspelt_guard() -> Option<clap::Error> {
 
 /// Whether the command needs the settings for serving.
 fn needs_serve_arguments(cli: &Cli) -> bool {
+    use super::Command::{Check, Join, Pod, Replace, Status};
     match &cli.command {
-        Some(super::Command::Status(arguments)) => arguments.is_about_own_node(),
-        command => matches!(
-            command,
-            None | Some(super::Command::Join(_) | super::Command::Replace { .. } | super::Command::Pod { .. })
-        ),
+        Some(Status(arguments)) => arguments.is_about_own_node(),
+        command => matches!(command, None | Some(Check { .. } | Join(_) | Replace { .. } | Pod { .. })),
     }
 }
 
@@ -128,24 +109,20 @@ fn parse_by(command: Command, words: &[OsString]) -> Result<Cli, clap::Error> {
     Ok(cli)
 }
 
-/// `command`, changed to ignore variables that are empty or stray, or that describe a service.
+/// `command`, changed to ignore the variables that are not meant for ringkv.
 fn ignore_foreign_variables(command: Command) -> Command {
-    let stray: Vec<OsString> = stray_variables().map(|(name, _)| name.into()).collect();
-    let ignore_foreign = |arg: Arg| {
-        let name = arg.get_env().map(ToOwned::to_owned);
-        let value = name.as_ref().and_then(env::var_os);
-        let is_stray = name.as_ref().is_some_and(|name| stray.contains(name));
-        let says_nothing = |value: OsString| {
-            value.is_empty() || name.is_some_and(|name| PORTS.iter().any(|&port| name == port) && is_url(&value))
-        };
-        if is_stray || value.is_some_and(says_nothing) { without_variable(arg) } else { arg }
+    let ignore_foreign = |arg: Arg| match arg.get_env() {
+        Some(name) if env::var_os(name).is_some_and(|value| is_foreign(name, &value)) => without_variable(arg),
+        _ => arg,
     };
     command.mut_args(ignore_foreign).mut_subcommands(|subcommand| subcommand.mut_args(ignore_foreign))
 }
 
-/// Whether `value` is the address of a service, such as `tcp://10.96.0.10:6379`.
-fn is_url(value: &OsString) -> bool {
-    value.to_string_lossy().contains("://")
+/// Whether a variable is empty, or has the address of a service such as `ringkv`, `ringkv-tls` or `ringkv-sentinel`.
+fn is_foreign(name: &OsStr, value: &OsStr) -> bool {
+    let value = value.to_string_lossy();
+    let is_address = SERVICE_SCHEMES.iter().any(|scheme| value.starts_with(scheme));
+    value.is_empty() || is_address && name.to_string_lossy().ends_with("_PORT")
 }
 
 fn without_variable(arg: Arg) -> Arg {

@@ -41,7 +41,6 @@ mod setting_flags;
 mod simulate;
 mod spelling;
 mod status;
-mod strict_names;
 mod tags;
 mod tls_arguments;
 mod top;
@@ -70,10 +69,7 @@ const DEFAULT_FILE: &str = "cluster.toml";
 /// `ringkv status` tells the state of the cluster.
 pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> ExitCode {
     let outcome = match environment::parse(&std::env::args_os().collect::<Vec<_>>()) {
-        Ok(cli) => {
-            warn(environment::warnings(&cli));
-            execute(cli, serve)
-        }
+        Ok(cli) => execute(cli, serve),
         Err(error) => {
             // Help and version are "errors" that belong on standard output.
             let exit_code = if error.use_stderr() { ExitCode::from(USAGE_ERROR) } else { ExitCode::SUCCESS };

@@ -4,56 +4,43 @@
 //! handed to its session as a `TcpStream`, and clients of the TCP port pay nothing for a second kind of socket.
 
 use std::fs::{self, Permissions};
-use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::task::Poll;
 
 use ringkv_base::util::fsync::create_directories;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{TcpStream, UnixListener};
 
-/// The socket of a node, at one path or two.
-pub(super) struct UnixSocket(Vec<SocketFile>);
-
-impl UnixSocket {
-    /// Listens at `path`, with these permissions unless they are 0. Clients of Redis look for a relative path in `dir`, and those
-    /// of earlier releases in the working directory. So it listens in both, and fails only if it can in neither.
-    pub(super) fn bind(path: &Path, dir: Option<&Path>, permissions: u32, backlog: i32) -> io::Result<Self> {
-        let bind = |path: PathBuf| listen(&path, permissions, backlog).map(|listener| SocketFile { listener, path });
-        let here = bind(path.to_owned());
-        let is_elsewhere = |dir: &&Path| path.is_relative() && dir.canonicalize().ok() != std::env::current_dir().ok();
-        let Some(dir) = dir.filter(is_elsewhere) else { return Ok(Self(vec![here?])) };
-        match (here, create_directories(dir).and_then(|()| bind(dir.join(path)))) {
-            (Ok(here), Ok(in_dir)) => Ok(Self(vec![here, in_dir])),
-            (Ok(only), Err(error)) | (Err(error), Ok(only)) => {
-                tracing::warn!(path = %only.path.display(), %error, "the Unix socket is in only one of `dir` and the working directory");
-                Ok(Self(vec![only]))
-            }
-            (Err(error), Err(_)) => Err(error),
-        }
-    }
-
-    /// The next connection. No connection is lost if the future is dropped.
-    pub(super) async fn accept(&self) -> io::Result<TcpStream> {
-        let next = poll_fn(|context| {
-            self.0.iter().map(|file| file.listener.poll_accept(context)).find(Poll::is_ready).unwrap_or(Poll::Pending)
-        });
-        let (stream, _) = next.await?;
-        TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
-    }
-}
-
 /// A listening socket. Its file is removed when it is dropped.
-struct SocketFile {
+pub(super) struct UnixSocket {
     listener: UnixListener,
     path: PathBuf,
 }
 
-impl Drop for SocketFile {
+impl UnixSocket {
+    /// Listens at `path`, with these permissions unless they are 0. As in Redis, a relative path is in `dir`.
+    pub(super) fn bind(path: &Path, dir: Option<&Path>, permissions: u32, backlog: i32) -> io::Result<Self> {
+        let path = match dir {
+            Some(dir) if path.is_relative() => {
+                create_directories(dir)?;
+                dir.join(path)
+            }
+            _ => path.to_owned(),
+        };
+        Ok(Self { listener: listen(&path, permissions, backlog)?, path })
+    }
+
+    /// The next connection. No connection is lost if the future is dropped.
+    pub(super) async fn accept(&self) -> io::Result<TcpStream> {
+        let (stream, _) = self.listener.accept().await?;
+        TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
+    }
+}
+
+impl Drop for UnixSocket {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(path = %self.path.display(), %error, "cannot remove the Unix socket");

@@ -124,12 +124,13 @@ fn a_unix_socket_is_served_alone_and_removed_at_the_end() {
 
 /// A node in `directory`, which reads `input`, and a client of its socket `r.sock` there. Its log goes to the file `log`.
 fn serve(directory: &Path, arguments: &str, input: &str) -> (Node, RawClient) {
+    let socket = directory.join("r.sock");
     let mut command = ringkv_command(None);
-    command.args(["--port", "0", "--unixsocket", "r.sock"]).args(arguments.split(' ')).current_dir(directory);
+    command.args(["--port", "0", "--unixsocket"]).arg(&socket).args(arguments.split(' ')).current_dir(directory);
     let log = File::create(directory.join("log")).unwrap();
     let mut node = Node(command.env_remove("RUST_LOG").stdin(Stdio::piped()).stderr(log).spawn().unwrap());
     node.0.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    (node, connect_to_socket(&directory.join("r.sock")))
+    (node, connect_to_socket(&socket))
 }
 
 #[test]
@@ -165,7 +166,6 @@ fn new_users_and_selectors_have_the_channels_of_acl_pubsub_default() {
 fn no_file_silently_replaces_a_different_one_beside_a_redis_conf() {
     for (directive, own, other) in [
         ("aclfile", "user app on", "user all on"),
-        ("aclfile", "maxclients 5", "maxclients 6"),
         ("include", "maxclients 5", "maxclients 6"),
         ("tls-port 1\ntls-cert-file c\ntls-key-file k\ntls-ca-cert-file", "one", "two"),
     ] {
@@ -189,13 +189,10 @@ fn no_file_silently_replaces_a_different_one_beside_a_redis_conf() {
         assert_warns(true);
         write("named", own);
         assert_warns(false);
-        // Only the working directory can have an `aclfile` with other directives.
-        if (directive, own) != ("aclfile", "maxclients 5") {
-            fs::remove_file(directory.path().join("named")).unwrap();
-            assert_warns(false);
-            write("data/named", other);
-            assert_warns(true);
-        }
+        fs::remove_file(directory.path().join("named")).unwrap();
+        assert_warns(false);
+        write("data/named", other);
+        assert_warns(true);
     }
 }
 
@@ -213,6 +210,13 @@ fn an_aclfile_keeps_the_quotes_of_passwords_and_is_named_in_its_errors() {
         ("\nuser app on sesame", "users.acl: the user `app` on line 2: rule 2"),
         ("\nrequirepas sesame", "users.acl:2: "),
         ("user app\nuser app", "users.acl:2: "),
+        // A file in the style of a redis.conf must not leave the user `default` open.
+        (r#"user "default" on >sesame"#, "users.acl:1: in an `aclfile`, quotes"),
+        (r#"user def"\x61ult" on >sesame"#, "users.acl:1: in an `aclfile`, quotes"),
+        ("user 'default' on >sesame", "users.acl:1: in an `aclfile`, quotes"),
+        ("user default on '>sesame'", "users.acl: the user `default` on line 1: rule 2"),
+        ("user app\nrequirepass sesame", "users.acl:2: write `user`"),
+        ("include more.acl", "users.acl:1: write `user`"),
     ] {
         write("users.acl", text);
         let (code, text) = run(directory.path(), "check redis.conf");
@@ -224,73 +228,39 @@ fn an_aclfile_keeps_the_quotes_of_passwords_and_is_named_in_its_errors() {
 }
 
 #[test]
-fn an_aclfile_in_the_style_of_a_redis_conf_protects_its_node_with_a_warning() {
+fn an_aclfile_may_be_a_pipe() {
     let directory = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
-    write("redis.conf", "save ''\naclfile users.acl");
-    write("more.acl", "user 'default' on >sesame +ping");
-    for (text, password) in [
-        (r#"user "default" on >sesame +ping"#, "sesame"),
-        (r#"user def"\x61ult" on >"sesame" +ping"#, "sesame"),
-        ("user 'default' on >sesame's +ping", "sesame's"),
-        ("user 'default' on >sesame +ping\nuser app on >it's", "sesame"),
-        ("user default on '>sesame' '(+ping ~*)'", "sesame"),
-        ("user default on >'sesame' +ping\nuser app +'get'", "sesame"),
-        ("user default on >'sesame' +ping", "'sesame'"),
-        ("user 'default' on nopass +ping\nuser default on >sesame +ping", "sesame"),
-        ("user app\nrequirepass 'sesame'", "sesame"),
-        ("include more.acl", "sesame"),
-        ("aclfile more.acl", "sesame"),
-    ] {
-        write("users.acl", text);
-        for arguments in ["redis.conf", "--aclfile users.acl"] {
-            let (_node, mut client) = serve(directory.path(), arguments, "");
-            assert!(client.ask(&["PING"]).is_error("NOAUTH"), "{text}");
-            assert_eq!(client.ask(&["AUTH", password]), Reply::ok(), "{text}");
-            assert_eq!(client.ask(&["PING"]).text(), "PONG", "{text}");
-            wait_until("the warning", || {
-                fs::read_to_string(directory.path().join("log")).unwrap().contains("users.acl")
-            });
-        }
-        let (code, report) = run(directory.path(), "check redis.conf");
-        assert!(code == Some(0) && report.contains("warning: ") && !report.contains("sesame"), "{text}: {report}");
-    }
-    write("users.acl", "aclfile users.acl");
-    assert!(run(directory.path(), "check redis.conf").1.contains("remove the cycle"));
-
     let (_node, mut client) = serve(directory.path(), "--aclfile /dev/stdin", "user default on >sesame");
     assert!(client.ask(&["PING"]).is_error("NOAUTH"));
 }
 
 #[test]
-fn users_that_an_earlier_release_took_start_without_more_access() {
+fn users_with_more_access_than_is_meant_are_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let (_node, mut client) = serve(directory.path(), "--acl-pubsub-default allchannels --user app +publish &news", "");
-    let may_publish = |channel| client.ask(&["ACL", "DRYRUN", "app", "PUBLISH", channel, "1"]) == Reply::ok();
-    assert_eq!(["news", "other"].map(may_publish), [true, false]);
-
-    for (rules, exit_code, part) in [("on ~* &* +@all", 0, "cannot log in"), ("on +get", 2, "set `secret`")] {
-        let nodes = "[[nodes]]\nid = 'a'\naddr = 'a:1'\n[[nodes]]\nid = 'b'\naddr = 'b:1'";
-        let file = format!("{nodes}\n[[users]]\nname = 'default'\nrules = '{rules}'");
+    let nodes = "[[nodes]]\nid = 'a'\naddr = 'a:1'\n[[nodes]]\nid = 'b'\naddr = 'b:1'";
+    for (setting, name, rules, exit_code, part) in [
+        ("acl_pubsub_default = 'allchannels'", "app", "+publish &news", 2, "resetchannels"),
+        ("", "default", "on +get", 2, "set `secret`"),
+        ("", "default", "on ~* &* +@all", 2, "set `secret`"),
+        ("secret = 'sesame'", "default", "on ~* &* +@all", 0, "cannot log in"),
+    ] {
+        let file = format!("[cluster]\n{setting}\n{nodes}\n[[users]]\nname = '{name}'\nrules = '{rules}'");
         fs::write(directory.path().join("c.toml"), file).unwrap();
         let (code, report) = run(directory.path(), "check c.toml");
-        assert!(code == Some(exit_code) && report.contains(part), "{report}");
+        assert!(code == Some(exit_code) && report.contains(part), "{rules}: {report}");
     }
 }
 
 #[test]
-fn a_wrong_value_that_an_earlier_release_ignored_is_only_warned_of() {
+fn check_refuses_a_wrong_value_and_lowers_one_that_redis_takes() {
     let directory = tempfile::tempdir().unwrap();
     for (text, flags, exit_code, part) in [
-        ("client-query-buffer-limit 512kb", "", 0, "line 1: `client-query-buffer-limit` is ignored"),
-        ("acl-pubsub-default all channels", "", 0, "`acl-pubsub-default` is ignored"),
-        ("worker-threads many", "", 0, "`worker-threads` is ignored"),
-        ("lua-time-limit +9999999", "", 0, "is lowered"),
-        ("", "--maxmemory-clients 200% ", 0, "`maxmemory-clients` is ignored"),
-        ("", "--max-value-bytes +2048 ", 0, "<= 2048"),
-        ("", "--hint-bytes-max many ", 2, "`hint-bytes-max`: "),
-        ("io-threads many", "", 2, "`io-threads`: "),
+        ("client-query-buffer-limit 512kb", "", 2, "redis.conf:1: `client-query-buffer-limit`: "),
+        ("acl-pubsub-default all channels", "", 2, "`acl-pubsub-default`: write exactly one value"),
         ("sentinel-requirepass open sesame", "", 2, "exactly one value"),
+        ("", "--maxmemory-clients 200% ", 2, "the command line: `maxmemory-clients`: "),
+        ("lua-time-limit +9999999", "", 0, "is lowered"),
+        ("", "--max-value-bytes +2048 ", 0, "<= 2048"),
     ] {
         fs::write(directory.path().join("redis.conf"), text).unwrap();
         let (code, report) = run(directory.path(), &format!("{flags}check redis.conf"));
@@ -337,17 +307,13 @@ fn what_starts_a_redis_starts_a_node() {
 }
 
 #[test]
-fn a_relative_socket_is_in_dir_and_in_the_working_directory() {
+fn a_relative_socket_is_in_dir() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut first, mut client) = serve(directory.path(), "--dir one --timeout 100", "");
-    // The first node has the socket in the working directory.
-    let _second = serve(directory.path(), "--dir two --timeout 200", "");
-    for (path, timeout) in [("one/r.sock", "100"), ("two/r.sock", "200"), ("r.sock", "100")] {
-        assert_eq!(setting(&mut connect_to_socket(&directory.path().join(path)), "timeout"), timeout);
-    }
-    client.send("SHUTDOWN\r\n");
-    wait_until("the end", || first.0.try_wait().unwrap().is_some());
-    assert!(!directory.path().join("one/r.sock").exists() && !directory.path().join("r.sock").exists());
+    let mut command = ringkv_command(None);
+    command.args(["--port", "0", "--unixsocket", "r.sock", "--dir", "data"]).current_dir(&directory);
+    let _node = Node(command.stderr(Stdio::null()).spawn().unwrap());
+    assert_eq!(connect_to_socket(&directory.path().join("data/r.sock")).ask(&["PING"]).text(), "PONG");
+    assert!(!directory.path().join("r.sock").exists());
 }
 
 #[test]

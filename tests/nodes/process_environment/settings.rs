@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use ringkv_base::config::{LoadedConfig, Section, Setting};
+use ringkv_base::config::{Kind, LoadedConfig, Section, Setting};
 use tempfile::TempDir;
 
 use super::command_line::setting as shown;
@@ -151,6 +152,53 @@ fn every_setting_of_a_node_is_read_from_every_source() {
                     assert_eq!(shown(&mut client, name), machine.expected(setting), "{name} from {source:?}");
                 }
             }
+        }
+    }
+}
+
+/// A value that `setting` does not take.
+fn invalid_value(setting: &Setting) -> String {
+    match setting.kind {
+        Kind::Password => "x".repeat(2000),
+        Kind::Path => "a\0b".to_owned(),
+        _ => "10x ?".to_owned(),
+    }
+}
+
+#[test]
+fn an_invalid_value_of_any_setting_from_any_source_stops_the_start_and_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    // A node that takes the value ends all the same, but with the exit code 1, because its port is in use.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port().to_string();
+    let assert_refused = |name: &str, command: &mut Command| {
+        let output = command.current_dir(&directory).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && error.contains(name), "{command:?}: {output:?}");
+    };
+    let node = || {
+        let mut command = ringkv_command(None);
+        command.args(["--port", &port]);
+        command
+    };
+    for setting in Setting::all() {
+        let value = invalid_value(setting);
+        let line = format!("{} = {}", setting.key, serde_json::to_string(&value).unwrap());
+        let file = format!("{}\n{line}\n[[nodes]]\nid = 'a'\naddr = '127.0.0.1:{port}'", setting.section.header());
+        fs::write(directory.path().join("cluster.toml"), file).unwrap();
+        assert_refused(&format!("`{}`", setting.key), ringkv_command(None).args(["--config", "cluster.toml"]));
+        if !setting.is_of_node() {
+            continue;
+        }
+        for directive in &setting.directives {
+            let line = format!("{directive} \"{}\"", value.as_bytes().escape_ascii());
+            fs::write(directory.path().join("redis.conf"), line).unwrap();
+            assert_refused(&format!("redis.conf:1: `{directive}`"), node().arg("redis.conf"));
+        }
+        // Every text that an argument or a variable can hold is a path.
+        if !matches!(setting.kind, Kind::Path) {
+            assert_refused(&setting.flag, node().arg(format!("--{}={value}", setting.flag)));
+            assert_refused(&setting.variable, node().env(&setting.variable, &value));
         }
     }
 }

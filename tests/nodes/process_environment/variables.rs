@@ -3,15 +3,18 @@
 use std::net::TcpListener;
 use std::process::{Command, Output};
 
-use super::command_line::setting;
 use crate::harness::{Cluster, Layout, NodeProcess, Reply, TIMEOUT, poll, ringkv_binary, ringkv_command, wait_until};
 
-/// What Kubernetes sets in every container beside a service that is called `ringkv`, and `docker --link`.
-const SERVICE: [(&str, &str); 5] = [
+/// What Kubernetes sets in every container beside services whose names begin with `ringkv`, and `docker --link`.
+const SERVICE: [(&str, &str); 9] = [
     ("RINGKV_PORT", "tcp://10.96.0.10:6379"),
     ("RINGKV_SERVICE_HOST", "10.96.0.10"),
     ("RINGKV_SERVICE_PORT", "6379"),
     ("RINGKV_PORT_6379_TCP", "tcp://10.96.0.10:6379"),
+    ("RINGKV_SENTINEL_PORT", "tcp://10.96.0.11:26379"),
+    ("RINGKV_TLS_PORT", "tcp://10.96.0.12:6380"),
+    ("RINGKV_TLS_PORT_6380_TCP_PORT", "6380"),
+    ("RINGKV_HTTP_PORT", "tcp://10.96.0.13:8080"),
     ("RINGKV_NAME", "/web/ringkv"),
 ];
 /// All that ringkv reads.
@@ -62,26 +65,13 @@ fn foreign_and_empty_variables_are_ignored() {
 }
 
 #[test]
-fn variables_with_which_an_earlier_release_started_stop_no_start() {
-    let stray = ["RINGKV_TIMEOUT", "RINGKV_QUORUM_ERRORS", "RINGKV_CLUSTER_ENABLED", "RINGKV_MOVE_RATE"];
-    let cluster = Cluster::configure(Layout { server: "timeout = 700".to_owned(), ..Layout::of(1) });
-    let mut command = ringkv_command(None);
-    command.envs(stray.map(|name| (name, "5s"))).env("RINGKV_MAX_VALUE_BYTES", "+2048");
-    let node = NodeProcess::spawn_with(command, &cluster.config, "node-1", cluster.ports[0]);
-    poll("a node that serves", TIMEOUT, || node.try_info());
-    assert_eq!(["timeout", "proto-max-bulk-len"].map(|name| setting(&mut node.client(), name)), ["700", "2048"]);
-    for name in stray {
-        poll(name, TIMEOUT, || node.log().find(&format!("warning: {name} is ignored: ")));
-    }
-}
-
-#[test]
-fn a_wrong_variable_is_refused_by_name_and_stops_only_nodes() {
+fn a_wrong_variable_is_refused_by_name_and_stops_only_nodes_and_check() {
     let long = "x".repeat(2000);
     // No process listens there.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     for (variable, value) in [
         ("RINGKV_PORT", "7001x"),
+        ("RINGKV_PORT", "redis://localhost:7001"),
         ("RINGKV_THREADS", "0"),
         ("RINGKV_MAX_CLIENTS", "many"),
         ("RINGKV_PROTECTED_MODE", "maybe"),
@@ -92,6 +82,9 @@ fn a_wrong_variable_is_refused_by_name_and_stops_only_nodes() {
         assert_eq!(code, Some(2), "{text}");
         assert!(text.contains(variable), "{text}");
         assert_eq!(text.contains(value), variable != "RINGKV_REQUIREPASS", "{text}");
+        let output = run(&["check"], &[(variable, value)]);
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(variable), "{output:?}");
 
         let output = run(&["ring", "--simulate", "--nodes", "3"], &[(variable, value)]);
         assert!(output.status.success(), "{output:?}");

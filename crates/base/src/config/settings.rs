@@ -168,8 +168,8 @@ server_settings! {
         Text::new("BYTES", "bytes, or a share of `maxmemory` such as \"10%\""), effect(Live);
     /// Whether a node without a password serves only clients on its own machine.
     protected_mode: bool = true, Kind::Switch, effect(Live), heading(SERVING);
-    /// A Unix socket for clients; with `--port 0` they are served on nothing else. A socket that a dead process has left
-    /// there is replaced. Nodes on one machine need different paths.
+    /// A Unix socket for clients; with `--port 0` they are served on nothing else. A relative path is in `dir`. A
+    /// socket that a dead process has left there is replaced. Nodes on one machine need different paths.
     unixsocket: Option<PathBuf> = None, Kind::Path, heading(SERVING);
     /// The permissions of the Unix socket; 0 leaves them to the umask.
     unixsocketperm: u32 = 0, Kind::Permissions, heading(SERVING);

@@ -16,8 +16,6 @@ pub struct UserConfig {
     pub file: Option<PathBuf>,
     /// Their line in that file.
     pub line: usize,
-    /// What the operator should know about the way in which that line was read.
-    pub warning: Option<&'static str>,
 }
 
 impl fmt::Display for UserConfig {

@@ -48,7 +48,7 @@ pub(crate) fn is_directive(name: &str) -> bool {
 }
 
 /// Whether `name` is a directive even if no setting has it.
-pub(super) fn is_listed(name: &str) -> bool {
+fn is_listed(name: &str) -> bool {
     KNOWN.lines().any(|known| known == name)
 }
 

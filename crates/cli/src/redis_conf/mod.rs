@@ -15,7 +15,6 @@ use std::str::FromStr;
 use ringkv_base::config::{LoadedConfig, SaveRules, Setting, Source, decode};
 
 use super::setting_flags::TLS_PORT;
-use super::strict_names::is_strict_directive;
 use directives::Unread;
 use files::{lines, read_file};
 
@@ -123,13 +122,6 @@ impl RedisConf {
         let Some((name, values)) = words.split_first() else { return Ok(()) };
         let error = |why: &str| format!("{place}: {why}");
         match (name.to_ascii_lowercase().as_str(), values) {
-            // 0.2.0 took every directive there, and one of them may be the password.
-            ("aclfile", [other]) if users::has_other_directives(Path::new(other))? => {
-                self.warnings.push(format!(
-                    "the `aclfile` {other} has more than `user` lines, so it is read as a redis.conf; name it with `include`"
-                ));
-                self.include(Path::new(other), place, depth)
-            }
             ("include", [other]) if !other.is_empty() => self.include(Path::new(other), place, depth),
             ("include", _) => Err(error("write the path of exactly one file")),
             (name, _) => match self.apply(name, values, place).map_err(|why| error(&format!("`{name}`: {why}")))? {
@@ -208,16 +200,7 @@ impl RedisConf {
                     "`rename-command` is ignored, so {command} stays available; forbid it with a `user` line"
                 ));
             }
-            _ if let Some(setting) = Setting::of_directive(name) => {
-                // No release has ignored a flag that it did not know.
-                let is_own_flag = matches!(place, Place::CommandLine) && !directives::is_listed(name);
-                match self.set(setting, name, values) {
-                    Err(why) if !is_own_flag && !is_strict_directive(setting, name) => {
-                        return Ok(Directive::Unread(Unread::Warned(format!("`{name}` is ignored: {why}"))));
-                    }
-                    result => result?,
-                }
-            }
+            _ if let Some(setting) = Setting::of_directive(name) => self.set(setting, name, values)?,
             _ => return Ok(Directive::Unread(directives::judge(name, values))),
         }
         Ok(Directive::Read)

@@ -23,13 +23,7 @@ impl Document<'_> {
                 return Err(self.error_at(header, format!("another user is named `{name}` too; write it once instead")));
             }
             let line = self.line_number(rules.span().start);
-            users.push(UserConfig {
-                name,
-                rules: Secret::new(rules.into_inner()),
-                file: Some(self.file.into()),
-                line,
-                warning: None,
-            });
+            users.push(UserConfig { name, rules: Secret::new(rules.into_inner()), file: Some(self.file.into()), line });
         }
         Ok(users)
     }

@@ -100,12 +100,6 @@ impl Users {
         Self::new(None).declare(cluster).map(drop)
     }
 
-    /// Whether a configuration may have a user with this name and these rules.
-    #[must_use]
-    pub fn can_declare(name: &str, rules: &str) -> bool {
-        parse(name, rules, AclPubsubDefault::ResetChannels).is_ok()
-    }
-
     /// Adds the users of the configuration, and returns the warnings about them.
     ///
     /// # Errors
@@ -113,30 +107,20 @@ impl Users {
     pub fn declare(&self, cluster: &ClusterConfig) -> Result<Vec<String>, UsersError> {
         self.set_pubsub_default(cluster.acl_pubsub_default);
         let mut warnings = Vec::new();
-        let mut restricts_default = !cluster.users.is_empty();
         for config in &cluster.users {
-            let read = |channels| parse(&config.name, config.rules.reveal(), channels);
-            warnings.extend(config.warning.map(|warning| format!("{config}: {warning}")));
-            let user = read(cluster.acl_pubsub_default).or_else(|_| {
-                warnings.push(format!(
-                    "{config}: it gets only the channels that it names; write `resetchannels` before them"
-                ));
-                read(AclPubsubDefault::ResetChannels)
-            });
-            let mut user = user.map_err(|why| UsersError(format!("{config}: {why}")))?;
+            let mut user = parse(&config.name, config.rules.reveal(), cluster.acl_pubsub_default)
+                .map_err(|why| UsersError(format!("{config}: {why}")))?;
             let mut state = self.state.lock();
             // Only `nopass` opens a declared user. A missing `requirepass` does not.
             if user.uses_requirepass && state.requirepass.accepts_any {
                 user.uses_requirepass = false;
-                // No rule of such a file restricts the user, and 0.2.0 started with it. Nodes dial back.
-                restricts_default = !(user.lacks_password() && user.permissions.root.is_unlimited());
             }
             if user.lacks_password() {
                 warnings.push(format!("{config}: it has neither a password nor `nopass`, so it cannot log in"));
             }
             self.put(&mut state, config.name.as_bytes(), Some(user));
         }
-        if restricts_default && self.can_be_bypassed(cluster) {
+        if !cluster.users.is_empty() && self.can_be_bypassed(cluster) {
             let mistake = "the user `default` is restricted, but only their addresses would tell nodes from clients; set `secret` in [cluster]";
             return Err(UsersError(mistake.to_owned()));
         }
