@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The tools that the stages of scripts/test.sh need. This file is sourced after lib.sh, and never run.
 
-# The release of conda-forge's redis-server that the tests compare with, beside Redis 7.0.
+# The release of conda-forge's redis-server whose replies the tests compare with. Some use Redis 7.0 as well.
 REDIS_8_VERSION=8.8.0
 HELM_PREFIX=$ROOT/target/helm-$HELM_VERSION
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringkv_base::codec::{Protocol, reply};
-use ringkv_base::dialect;
+use ringkv_base::redis_version::RedisVersion;
 use ringkv_base::ring::NodeNumber;
 use ringkv_command::Server;
 use ringkv_peer::LinkStatus;
@@ -109,7 +109,7 @@ pub(super) fn info(server: &Server, view: &View, endpoint: Endpoint, wanted: &[&
 
 fn server_section(server: &Server) -> String {
     let uptime = server.replica.wall.now().0.saturating_sub(server.started_at.0) / 1000;
-    let version = dialect::version_text();
+    let version = RedisVersion::reported().full_text();
     format!(
         "redis_version:{version}\r\n\
          redis_mode:sentinel\r\n\

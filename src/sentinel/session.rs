@@ -4,7 +4,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
 use ringkv_base::codec::{Protocol, reply};
-use ringkv_base::dialect;
+use ringkv_base::redis_version::RedisVersion;
 use ringkv_command::errors::CommandError;
 use ringkv_command::{hex_node_id, parse_protocol, printable, write_pong};
 
@@ -274,7 +274,7 @@ impl<'a> Session<'a> {
         }
         self.protocol = protocol;
         reply::map(&mut self.out, protocol, 6);
-        self.bulks(&["server", "redis", "version", dialect::version_text(), "proto"]);
+        self.bulks(&["server", "redis", "version", &RedisVersion::reported().full_text(), "proto"]);
         reply::integer(&mut self.out, if protocol == Protocol::Resp2 { 2 } else { 3 });
         self.bulks(&["id"]);
         reply::count(&mut self.out, self.id);

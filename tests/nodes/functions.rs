@@ -130,7 +130,7 @@ fn a_function_has_the_permissions_of_its_caller() {
         client.ask(&["FCALL", "f", "1", "other"]).is_error("NOPERM") && load(&mut client, "f", 2).is_error("NOPERM")
     );
     for key in (0..20).map(|number| format!("f:{number}")) {
-        assert!(client.ask(&["FCALL", "f", "1", &key]).is_error("ERR The user executing the script can't run"));
+        assert!(client.ask(&["FCALL", "f", "1", &key]).is_error("ERR ACL failure in script: This user has no"));
     }
 }
 

@@ -27,7 +27,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["ring"],
             &["memory"],
             &["time", "timeouts", "util"],
-            &["mutation", "dialect"],
+            &["mutation", "redis_version"],
         ],
     ),
 ];

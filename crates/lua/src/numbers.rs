@@ -1,6 +1,5 @@
-//! Numbers as text: as C's `printf` writes them with `%.14g` (Lua) and `%.17g` (replies), and as the arguments of commands.
+//! Numbers as text: as C's `printf` writes them with `%.14g` for Lua, and as Redis writes them in replies and arguments.
 
-use ringkv_base::dialect;
 use smallvec::SmallVec;
 
 /// The digits with which Lua's `tostring` writes a number.
@@ -25,16 +24,29 @@ pub(super) fn with_general<T>(number: f64, digits: usize, use_text: impl FnOnce(
     }
 }
 
-/// Calls `use_text` with the text of a double in a reply: 17 significant digits as in Redis 7.0, or the fewest as in 7.4.
+/// Calls `use_text` with the text of a double in a reply, which has the fewest digits that read back as that number.
 #[inline]
 pub fn with_reply_text<T>(number: f64, use_text: impl FnOnce(&[u8]) -> T) -> T {
-    if !dialect::is_7_4() || number == 0.0 {
-        with_general(number, EXACT_DIGITS, use_text)
+    if number == 0.0 {
+        use_text(if number.is_sign_negative() { b"-0" } else { b"0" })
     } else if let Some(integer) = as_integer_argument(number) {
         use_text(itoa::Buffer::new().format(integer).as_bytes())
+    } else if let Some(text) = shortest_plain_fraction(number, &mut zmij::Buffer::new()) {
+        use_text(text.as_bytes())
     } else {
         use_text(shortest(if number.is_nan() { number.abs() } else { number }).as_bytes())
     }
+}
+
+/// The [`shortest`] text of a fraction of a usual size, such as a price or a time. It needs no allocation.
+fn shortest_plain_fraction(number: f64, buffer: &mut zmij::Buffer) -> Option<&str> {
+    if !(1e-3..1e15).contains(&number.abs()) {
+        return None;
+    }
+    let text = buffer.format_finite(number);
+    let (_, decimals) = text.split_once('.')?;
+    // Redis gives a larger number with more decimals an exponent.
+    (number.abs() < 1e4 || decimals.len() <= 6).then_some(text)
 }
 
 /// The text of a number from 0.0001 on that keeps some decimals. It is rounded in integers, which is exact and quick.
@@ -101,7 +113,7 @@ pub(super) fn as_integer_argument(number: f64) -> Option<i64> {
     (integer.unsigned_abs() <= 1 << 62 && from_integer(integer) == number).then_some(integer)
 }
 
-/// The fewest digits that read back as the same number, with an exponent where Redis 7.2 has one.
+/// The fewest digits that read back as the same number, with an exponent where Redis has one.
 pub(super) fn shortest(number: f64) -> String {
     let scientific = format!("{number:e}");
     let parts = scientific.split_once('e').and_then(|(mantissa, power)| Some((mantissa, power.parse::<isize>().ok()?)));
@@ -145,7 +157,7 @@ mod tests {
     #[test]
     fn the_quick_ways_write_what_the_slow_one_does() {
         let mut random = fastrand::Rng::with_seed(1);
-        let edges = [1e-4, 0.001, 0.1, 0.125, 0.5, 1.0, 2.5, 9.5, 10.0, 99.95, 1e14, 1e15];
+        let edges = [1e-4, 0.001, 0.1, 0.125, 0.5, 1.0, 2.5, 9.5, 10.0, 99.95, 1e4, 1e14, 1e15];
         let edges = edges.into_iter().flat_map(|edge: f64| [edge.next_down(), edge, edge.next_up()]);
         let mut any = |turn| match turn % 2 {
             0 => random.f64() * 10_f64.powi(random.i32(-5..17)),
@@ -154,6 +166,12 @@ mod tests {
         for number in edges.chain((0..10_000).map(&mut any)) {
             for (number, digits) in [(number, 1), (-number, 3), (number, LUA_DIGITS), (-number, EXACT_DIGITS)] {
                 assert_eq!(general(number, digits), any_general(number, digits), "{number:e} with {digits} digits");
+            }
+            if number.fract() != 0.0 {
+                // Two texts may be equally short and equally near, so their last digit may differ.
+                let reply = with_reply_text(number, |text| String::from_utf8_lossy(text).into_owned());
+                assert_eq!(reply.len(), shortest(number).len(), "{reply}");
+                assert_eq!(reply.parse().map(f64::to_bits), Ok(number.to_bits()), "{reply}");
             }
         }
     }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use ringkv_base::codec::Protocol;
-use ringkv_base::dialect;
+use ringkv_base::redis_version::RedisVersion;
 
 use super::arguments::{Arguments, to_number};
 use super::c_api::{ArgumentsError, CommandArguments};
@@ -20,7 +20,7 @@ const LOG_BYTES_MAX: usize = 1024;
 /// The levels of `redis.log`.
 const LOG_LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
 
-pub(super) fn table(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
+pub(super) fn table(lua: &Lua, run: &Rc<RunState>, version: RedisVersion) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
     redis.raw_set("call", run.function(lua, |lua, run, args| call(lua, run, args, OnError::Raise))?)?;
     redis.raw_set("pcall", run.function(lua, |lua, run, args| call(lua, run, args, OnError::Return))?)?;
@@ -42,8 +42,8 @@ pub(super) fn table(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     for (name, flags) in [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)] {
         redis.raw_set(name, flags)?;
     }
-    redis.raw_set("REDIS_VERSION", dialect::version_text())?;
-    redis.raw_set("REDIS_VERSION_NUM", dialect::version_number())?;
+    redis.raw_set("REDIS_VERSION", version.full_text())?;
+    redis.raw_set("REDIS_VERSION_NUM", version.number())?;
     Ok(redis)
 }
 

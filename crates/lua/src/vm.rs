@@ -10,6 +10,7 @@ use std::time::Duration;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::memory::job;
+use ringkv_base::redis_version::RedisVersion;
 
 use super::c_api::{self, Callbacks};
 use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts, LoadedLibraries, compile_library};
@@ -48,7 +49,8 @@ thread_local! {
 
 /// Calls a function with this thread's VM.
 pub(super) fn with_vm<R>(call: impl FnOnce(&mut Vm) -> R) -> R {
-    let mut vm = VM.take().unwrap_or_else(|| Box::new(Vm::new()));
+    let idle = VM.take().filter(|vm| vm.redis_version == RedisVersion::reported());
+    let mut vm = idle.unwrap_or_else(|| Box::new(Vm::new()));
     let result = call(&mut vm);
     if !vm.is_worn_out() {
         vm.memory.set(vm.lua.used_memory());
@@ -69,6 +71,8 @@ pub(super) struct Vm {
     compiled: CompiledScripts,
     libraries: LoadedLibraries,
     memory: VmMemory,
+    /// The version in its read-only table `redis`. When the node reports another one, the VM is replaced.
+    redis_version: RedisVersion,
     /// Out of memory, or something else that no later script should meet.
     worn_out: bool,
 }
@@ -83,7 +87,8 @@ impl Vm {
         // A panic of a host is no error that `pcall` may catch.
         let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(false))?;
         let state = Rc::new(RunState::new(&lua)?);
-        let native = install_libraries(&lua, &state)?;
+        let redis_version = RedisVersion::reported();
+        let native = install_libraries(&lua, &state, redis_version)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name(errors::PRELUDE_NAME);
         let note_line = state.function(&lua, |lua, run, ()| {
             run.failed_line.set(errors::script_line(lua));
@@ -108,6 +113,7 @@ impl Vm {
             compiled,
             libraries,
             memory: VmMemory::default(),
+            redis_version,
             worn_out: false,
         })
     }
@@ -266,7 +272,7 @@ impl Vm {
 }
 
 /// Changes Lua's own libraries, and returns the table of the other functions and libraries for prelude.lua.
-fn install_libraries(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
+fn install_libraries(lua: &Lua, run: &Rc<RunState>, redis_version: RedisVersion) -> mlua::Result<Table> {
     let callbacks = Callbacks {
         check_time: run.function(lua, |lua, run, ()| run.limits.check_time(lua))?,
         before_coroutine: run.function(lua, |lua, run, ()| run.limits.before_coroutine(lua))?,
@@ -278,7 +284,7 @@ fn install_libraries(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     string_library::install(lua, &lua.globals().get("string")?, &native, run)?;
     table_library::install(lua, &lua.globals().get("table")?, run)?;
     let libraries = lua.create_table()?;
-    libraries.raw_set("redis", redis_library::table(lua, run)?)?;
+    libraries.raw_set("redis", redis_library::table(lua, run, redis_version)?)?;
     libraries.raw_set("bit", bit_library::table(lua, run)?)?;
     libraries.raw_set("cjson", json_library::table(lua, run, Rc::clone(&run.json))?)?;
     libraries.raw_set("cmsgpack", msgpack_library::table(lua, run)?)?;

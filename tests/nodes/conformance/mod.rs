@@ -1,8 +1,8 @@
-//! Compares ringkv with redis-server 7.0 or its recording (`reference.rs`): both get the same commands, and the replies are compared byte
+//! Compares ringkv with redis-server 8.8 or its recording (`reference.rs`): both get the same commands, and the replies are compared byte
 //! for byte, in RESP2 and in RESP3, for a single node and for clusters of three and five nodes, which take turns.
 //!
 //! The cases are in `conformance/*.txt` (`conformance/case.rs` describes their format), together with each reply in which ringkv
-//! differs on purpose, and the reason. `conformance/newer.rs` does the same for what later releases have added.
+//! differs on purpose, and the reason. `conformance/newer.rs` has the additions of Redis 8 and Valkey 9.
 
 mod case;
 pub(crate) mod frame;
@@ -57,7 +57,7 @@ fn assert_replies_match_in(layout: Layout, protocol: u8) {
     cases.retain(|case| {
         nodes <= 3 || !["CLIENT TRACKING ON", "!next"].iter().all(|part| case.to_string().contains(part))
     });
-    Comparison::start_with("cases", Mode::from_environment(), Requirement::Redis7, layout, protocol)
+    Comparison::start_with("cases", Mode::from_environment(), Requirement::Redis8, layout, protocol)
         .assert_replies_match(&cases);
 }
 
@@ -116,7 +116,7 @@ fn a_cluster_answers_random_sequences_on_collections_as_redis() {
 /// Every command that redis-server lists is served or refused with a reason.
 #[test]
 fn every_command_of_redis_is_offered_or_has_a_reason() {
-    let program = Requirement::Redis7;
+    let program = Requirement::Redis8;
     let mut redis = Reference::open("commands", Mode::from_environment(), program, || ReferenceServer::start(program));
     let names = redis.text("COMMAND LIST", |server| runner::commands(server.port)).to_ascii_lowercase();
     assert!(names.split(' ').count() > 300, "{names}");

@@ -42,7 +42,7 @@ pub(crate) fn assert_random_replies_match(recording: &str, nodes: usize, themes:
             (None, None, mode) => (0..RECORDED_SEEDS, mode),
         };
     let mut comparisons =
-        [2, 3].map(|protocol| Comparison::start(recording, mode, Requirement::Redis7, nodes, protocol));
+        [2, 3].map(|protocol| Comparison::start(recording, mode, Requirement::Redis8, nodes, protocol));
     for seed in seeds {
         let mut rng = SeededRng::new(seed);
         let comparison = &mut comparisons[rng.index(2)];
@@ -76,6 +76,10 @@ fn command(theme: &Theme, rng: &mut SeededRng) -> String {
         0 if words.len() > 1 => drop(words.pop()),
         1 => words.push((theme.substitute)("T", rng)),
         _ => {}
+    }
+    // ringkv takes a start without an end, as Valkey does. `newer/valkey-9.txt` compares that.
+    if matches!(words[..], ["BITCOUNT", _, _]) {
+        words.push("-1");
     }
     words.join(" ")
 }

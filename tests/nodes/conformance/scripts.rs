@@ -4,6 +4,9 @@
 //! The commands of a script are executed by that redis-server in both cases, so that only the engine can differ. The scripts are in
 //! `scripts/*.txt`, one after the other with an empty line between them. Lines that begin with `--` above a script belong to it. Where
 //! the engine differs on purpose, its reply follows the script after `ringkv>`, and the comment says why.
+//!
+//! Redis 8.8 cannot be the reference here: for a script's error with a line break in it, it sends bytes that are no
+//! RESP. Scripts that return a fraction, which Redis 7.0 writes with 17 digits, are among the cases of `scripts.txt`.
 
 use std::fs;
 use std::path::Path;

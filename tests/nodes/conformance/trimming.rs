@@ -13,7 +13,7 @@ struct Pair {
 
 impl Pair {
     fn start(recording: &str) -> Self {
-        let program = Requirement::Redis7;
+        let program = Requirement::Redis8;
         let redis = Reference::open(recording, Mode::from_environment(), program, || ReferenceServer::start(program));
         Self { node: Cluster::start(&Layout::of(1)), redis }
     }

@@ -10,7 +10,7 @@ use ringkv_base::config::{Kind, LoadedConfig, Section, Setting};
 use tempfile::TempDir;
 
 use super::command_line::setting as shown;
-use crate::harness::{Ports, Program, RawClient, Reply, Requirement, require, ringkv_command};
+use crate::harness::{Cluster, Layout, Ports, Program, RawClient, Reply, Requirement, require, ringkv_command};
 
 const PASSWORD: &str = "sesame";
 
@@ -200,6 +200,22 @@ fn an_invalid_value_of_any_setting_from_any_source_stops_the_start_and_is_named(
             assert_refused(&setting.flag, node().arg(format!("--{}={value}", setting.flag)));
             assert_refused(&setting.variable, node().env(&setting.variable, &value));
         }
+    }
+}
+
+#[test]
+fn the_version_of_redis_changes_the_number_in_info_hello_and_scripts() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let mut client = cluster.node(0).client();
+    let script = "return redis.REDIS_VERSION .. string.format(' %06x', redis.REDIS_VERSION_NUM)";
+    for (value, text, number) in
+        [("7.4", "7.4.0", "070400"), ("8.10.1", "8.10.1", "080a01"), ("7.2", "7.2.4", "070204")]
+    {
+        assert_eq!(client.ask(&["CLUSTER", "SET", "redis_version", value]), Reply::ok());
+        assert_eq!(shown(&mut client, "redis-version"), value);
+        assert!(client.ask(&["INFO", "server"]).text().contains(&format!("redis_version:{text}\r\n")));
+        assert!(matches!(client.ask(&["HELLO"]), Reply::Array(fields) if fields[3] == Reply::bulk(text)));
+        assert_eq!(client.ask(&["EVAL", script, "0"]).text(), format!("{text} {number}"));
     }
 }
 

@@ -203,7 +203,7 @@ fn a_request_needs_the_permission_of_each_command_whose_effect_it_has() {
         ("shutdown", "CLUSTER LEAVE node-2"),
     ] {
         ok(&mut admin, &format!("ACL SETUSER app reset on >sesame ~* &* +@all -{missing}"));
-        let refusal = format!("NOPERM this user has no permissions to run the '{missing}' command");
+        let refusal = format!("NOPERM User app has no permissions to run the '{missing}' command");
         assert_eq!(ask(&mut log_in(&cluster, 0, "app"), request), Reply::Error(refusal), "{request}");
     }
     assert!(ask(&mut admin, "INFO settings").text().contains("cluster_settings:\r\n"));

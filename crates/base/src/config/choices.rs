@@ -56,17 +56,6 @@ choice! {
 }
 
 choice! {
-    /// The release of Redis whose number and replies a node gives. `crate::dialect` has what follows from it.
-    RedisVersion {
-        /// Its number is 7.2.4, and doubles, encodings and some errors have the form of 7.0.
-        #[default]
-        V7_2 = "7.2",
-        /// All of these are those of 7.4.
-        V7_4 = "7.4",
-    }
-}
-
-choice! {
     /// When the log is synchronised with the disk.
     AppendFsync {
         /// Once a second.

@@ -34,15 +34,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::hash_tags::HashTags;
+use crate::redis_version::RedisVersion;
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 use crate::util::vec_map::VecMap;
 
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub use self::{
-    choices::{
-        AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, RedisVersion, Supervised,
-        TlsAuthClients,
-    },
+    choices::{AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients},
     consistency::Consistency,
     disk::DiskConfig,
     error::ConfigError,
@@ -133,7 +131,7 @@ pub struct ClusterConfig {
     pub users: Vec<UserConfig>,
     /// The channels of the users that this node creates.
     pub acl_pubsub_default: AclPubsubDefault,
-    /// The release of Redis whose number and replies a node gives. It can be changed node by node. 7.2 by default.
+    /// The version of Redis that a node reports. It can be changed node by node. 7.2 by default.
     pub redis_version: RedisVersion,
 }
 

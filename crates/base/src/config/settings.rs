@@ -22,8 +22,8 @@ use super::setting::Effect::{
 use super::setting::{Kind, Number, Row, Section, Text};
 use super::{
     AclPubsubDefault, AppendFsync, ClientView, ClusterConfig, EventClasses, LogLevel, MaxmemoryClients,
-    MaxmemoryPolicy, OutputLimits, QuorumErrors, RedisVersion, SaveRules, Secret, Supervised, TlsAuthClients,
-    parse_http_address, parse_move_rate,
+    MaxmemoryPolicy, OutputLimits, QuorumErrors, SaveRules, Secret, Supervised, TlsAuthClients, parse_http_address,
+    parse_move_rate,
 };
 use crate::database::Database;
 use crate::value::limits;
@@ -295,8 +295,9 @@ rows! {
     acl_pubsub_default, Kind::Choice(AclPubsubDefault::WORDS), effect(Live), page("users.md");
     /// With R = 2, whether a run of the same command in a pipeline keeps its order across keys, too.
     ordered_pipelines, Kind::Switch, effect(Live), page("consistency.md#ordered-pipelines");
-    /// The release of Redis whose number, doubles, encodings and errors a node gives.
-    redis_version, Kind::Choice(RedisVersion::WORDS), effect(Live), page("differences.md#the-version-of-redis");
+    /// The version of Redis that a node reports. It changes no other reply.
+    redis_version, Text::new("VERSION", "such as \"7.4\" or \"8.0.2\""),
+        effect(Live), page("differences.md#the-version-of-redis");
     /// Nodes of clusters with different names refuse each other.
     name, Kind::Name, effect(Shared), not_in_config();
     /// N: how many nodes keep each key.

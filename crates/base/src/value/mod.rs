@@ -44,7 +44,6 @@ pub(crate) use self::packed::Packed;
 pub use self::string::{PAGED_BYTES_MIN, StringEditor, StringRef};
 pub use self::tree::freeing_at_once;
 pub use self::{decoding::TreeDecoder, encoding::Encoder};
-use crate::dialect;
 pub use hash::Hash;
 pub use list::List;
 pub use set::Set;
@@ -224,7 +223,7 @@ impl<'a> ValueRef<'a> {
             (Kind::String, _) => return None,
             (Kind::Hash | Kind::SortedSet, true) => "listpack",
             (Kind::Set, true) => "intset",
-            (Kind::Set | Kind::List, _) if dialect::is_7_4() && self.is_small() => "listpack",
+            (Kind::Set | Kind::List, _) if self.is_small() => "listpack",
             (Kind::Hash | Kind::Set, false) => "hashtable",
             (Kind::SortedSet, false) => "skiplist",
             (Kind::List, _) => "quicklist",
@@ -233,7 +232,7 @@ impl<'a> ValueRef<'a> {
         })
     }
 
-    /// Whether Redis 7.4 would keep this list or set in one block, with its default limits.
+    /// Whether Redis would keep this list or set in one block, with its default limits.
     fn is_small(self) -> bool {
         const LIST_BYTES_MAX: usize = 8 << 10;
         match self {

@@ -29,9 +29,9 @@ use ringkv_base::activity::report::{ACTIVITY, HISTORY, encode};
 use ringkv_base::codec::reply;
 use ringkv_base::config::ClientView;
 use ringkv_base::database::Database;
-use ringkv_base::dialect;
 use ringkv_base::health::placement::Placement;
 use ringkv_base::pubsub::SubscriptionKind;
+use ringkv_base::redis_version::RedisVersion;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::Phase;
@@ -184,7 +184,7 @@ impl<'a> Report<'a> {
     fn add_server(&mut self) {
         let server = self.server;
         let uptime_seconds = self.now.0.saturating_sub(server.started_at.0) / 1000;
-        self.field("redis_version", dialect::version_text());
+        self.field("redis_version", RedisVersion::reported().full_text());
         self.field("ringkv_version", env!("CARGO_PKG_VERSION"));
         let release = if server.replica.all_have(Release::CURRENT) { Release::CURRENT } else { Release::PREVIOUS };
         self.field("ringkv_cluster_release", release.name());

@@ -9,8 +9,9 @@ use std::str::FromStr;
 use super::kind::Source;
 use crate::config::{
     AclPubsubDefault, AppendFsync, ClientView, EventClasses, LogLevel, MaxmemoryClients, MaxmemoryPolicy, OutputLimits,
-    QuorumErrors, RedisVersion, SaveRules, Secret, Supervised, TlsAuthClients,
+    QuorumErrors, SaveRules, Secret, Supervised, TlsAuthClients,
 };
+use crate::redis_version::RedisVersion;
 
 /// Shown instead of a password.
 const HIDDEN: &str = "(hidden)";

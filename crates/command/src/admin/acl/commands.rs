@@ -5,7 +5,6 @@
 use ring::rand::{SecureRandom, SystemRandom};
 use ringkv_base::codec::reply;
 use ringkv_base::config::Secret;
-use ringkv_base::dialect;
 use ringkv_base::version::Version;
 
 use crate::catalog::spec::Categories;
@@ -176,9 +175,8 @@ pub(crate) fn dry_run(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         Err(Denial::Key(position)) => ("access", args[position], "key"),
         Err(Denial::Channel(position)) => ("access", args[position], "channel"),
     };
-    let user = if dialect::is_7_4() { [b"User ", name].concat() } else { b"This user".to_vec() };
     let denial = format!(" has no permissions to {verb} the '");
-    Ok(context.bulk([&user, denial.as_bytes(), object, b"' ", kind.as_bytes()].concat()))
+    Ok(context.bulk([b"User ", name, denial.as_bytes(), object, b"' ", kind.as_bytes()].concat()))
 }
 
 /// ACL GENPASS: random hexadecimal digits with so many bits, 256 by default.

@@ -1,7 +1,5 @@
 //! All that a user may do, and what a client is told when it tries something else.
 
-use ringkv_base::dialect;
-
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -29,44 +27,32 @@ pub(crate) enum Denial {
 impl Denial {
     /// The error for a client's own request.
     pub(super) fn error(self, spec: &CommandSpec, user: &[u8]) -> CommandError {
-        let action = match self {
-            Self::Command if dialect::is_7_4() => {
-                let user = sanitize(user);
-                return CommandError::text(format!(
-                    "NOPERM User {user} has no permissions to run the '{}' command",
-                    spec.name
-                ));
-            }
-            Self::Key(_) if dialect::is_7_4() => return CommandError::text("NOPERM No permissions to access a key"),
-            Self::Channel(_) if dialect::is_7_4() => {
-                return CommandError::text("NOPERM No permissions to access a channel");
-            }
-            Self::Command => &format!("run the '{}' command", spec.name),
-            Self::Key(_) => "access one of the keys used as arguments",
-            Self::Channel(_) => "access one of the channels used as arguments",
-            Self::SortOption(_) => return CommandError::text(self.script_error(spec)),
-        };
-        CommandError::text(format!("NOPERM this user has no permissions to {action}"))
+        CommandError::text(match self {
+            Self::Command => format!("NOPERM User {} {}", sanitize(user), self.reason(spec)),
+            Self::Key(_) | Self::Channel(_) => format!("NOPERM {}", self.reason(spec)),
+            Self::SortOption(_) => format!("ERR {}", self.reason(spec)),
+        })
     }
 
     /// The error for a request of a script.
     pub(crate) fn script_error(self, spec: &CommandSpec) -> String {
         const FAILURE: &str = "ERR ACL failure in script";
-        let action = match self {
+        match self {
             // Only the user's permissions travel with a script, and not its name.
-            Self::Command if dialect::is_7_4() => {
-                return format!("{FAILURE}: This user has no permissions to run the '{}' command", spec.name);
-            }
-            Self::Key(_) if dialect::is_7_4() => return format!("{FAILURE}: No permissions to access a key"),
-            Self::Channel(_) if dialect::is_7_4() => return format!("{FAILURE}: No permissions to access a channel"),
-            Self::Command => "run this command or subcommand",
-            Self::Key(_) => "access at least one of the keys mentioned in the command arguments",
-            Self::Channel(_) => "publish to the channel mentioned in the command",
-            Self::SortOption(option) => {
-                return format!("ERR {option} option of SORT denied due to insufficient ACL permissions.");
-            }
-        };
-        format!("ERR The user executing the script can't {action}")
+            Self::Command => format!("{FAILURE}: This user {}", self.reason(spec)),
+            Self::Key(_) | Self::Channel(_) => format!("{FAILURE}: {}", self.reason(spec)),
+            Self::SortOption(_) => format!("ERR {}", self.reason(spec)),
+        }
+    }
+
+    /// How both errors end.
+    fn reason(self, spec: &CommandSpec) -> String {
+        match self {
+            Self::Command => format!("has no permissions to run the '{}' command", spec.name),
+            Self::Key(_) => "No permissions to access a key".to_owned(),
+            Self::Channel(_) => "No permissions to access a channel".to_owned(),
+            Self::SortOption(option) => format!("{option} option of SORT denied due to insufficient ACL permissions."),
+        }
     }
 }
 

@@ -140,7 +140,7 @@ pub(crate) fn check_index(
     }
     let now = server.replica.wall.now();
     server.users().log.add((DenialReason::Key, index), "toplevel", (state.login.name(), &client.line(now)), now);
-    Err(CommandError::text("NOPERM this user has no permissions to access all keys with the prefixes of the index"))
+    Err(CommandError::text("NOPERM No permissions to access all keys with the prefixes of the index"))
 }
 
 /// What ACL LOG shows of a denial, if it lists it.

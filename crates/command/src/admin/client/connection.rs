@@ -11,7 +11,7 @@
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::config::ClientView;
 use ringkv_base::database::Database;
-use ringkv_base::dialect;
+use ringkv_base::redis_version::RedisVersion;
 use smallvec::SmallVec;
 
 use crate::admin::acl::{self, DEFAULT_USER, authenticate};
@@ -175,7 +175,7 @@ fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
 fn write_hello_reply(context: &mut Context<'_>) {
     let (out, protocol) = (&mut context.batch.out, context.state.protocol);
     reply::map(out, protocol, 7);
-    for (name, value) in [("server", "redis"), ("version", dialect::version_text())] {
+    for (name, value) in [("server", "redis"), ("version", &RedisVersion::reported().full_text())] {
         reply::bulk(out, name.as_bytes());
         reply::bulk(out, value.as_bytes());
     }

@@ -3,9 +3,8 @@
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
-use ringkv_base::config::RedisVersion;
 use ringkv_base::config::{ClusterConfig, DiskConfig, LoadedConfig, LogLevel, Secret, ServerConfig};
-use ringkv_base::dialect;
+use ringkv_base::redis_version::RedisVersion;
 use ringkv_base::value::limits::{self, Limit};
 
 use crate::server::Server;
@@ -39,9 +38,10 @@ pub fn on_log_level(switch: LogSwitch) {
 
 /// Hands the settings of a node that starts to its parts.
 pub fn apply_settings(server: &Server) {
-    // Other nodes of this process may have set it.
-    if server.replica.config.redis_version == RedisVersion::V7_4 {
-        dialect::set_7_4(true);
+    // Another node of this process may have set a version, which the default must not replace.
+    let version = server.replica.config.redis_version;
+    if version != RedisVersion::default() {
+        version.report();
     }
     hand_out(server, ServerConfig::default(), server.settings.clone());
 }
@@ -100,7 +100,7 @@ fn of_cluster(server: &Server) -> ClusterConfig {
         move_rate: membership.move_rate.unwrap_or(configured.move_rate),
         maxmemory_policy: server.node.memory.policy(),
         acl_pubsub_default: server.users().pubsub_default(),
-        redis_version: if dialect::is_7_4() { RedisVersion::V7_4 } else { RedisVersion::V7_2 },
+        redis_version: RedisVersion::reported(),
         ordered_pipelines: server.replica.orders_pipelines(),
         ..configured
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use ringkv_base::config::{
-    ClientView, Effect, LoadedConfig, MaxmemoryPolicy, RedisVersion, ServerConfig, Setting, Source, TlsConfig,
+    ClientView, Effect, LoadedConfig, MaxmemoryPolicy, ServerConfig, Setting, Source, TlsConfig,
 };
 use ringkv_base::tls::Tls;
 use ringkv_base::util::task;
@@ -150,7 +150,7 @@ impl<'a> SettingsChange<'a> {
         // `maxmemory_clients` may be a share of the limit.
         if self.has(Effect::Live) || self.has(Effect::MemoryLimit) {
             server.users().set_pubsub_default(new.cluster.acl_pubsub_default);
-            ringkv_base::dialect::set_7_4(new.cluster.redis_version == RedisVersion::V7_4);
+            new.cluster.redis_version.report();
             server.replica.set_ordered_pipelines(new.cluster.ordered_pipelines);
             live_settings::hand_out(server, old.clone(), new.server.clone());
         }

@@ -43,18 +43,9 @@ pub(crate) fn without_rules(cursor: u64, tagging: &Tagging) -> u64 {
 /// The COUNT of a SCAN that does not give one, as in Redis.
 pub(crate) const COUNT_DEFAULT: usize = 10;
 
-/// Parses a cursor with C's `strtoul` rules, as Redis 7.0 does: an empty cursor is 0, and a negative one is far behind the
-/// last key. Redis 7.4 refuses both.
+/// Parses a cursor: a whole number that is not negative. As in Redis, it may have a plus sign and leading zeros.
 pub(crate) fn parse_cursor(text: &[u8]) -> Option<u64> {
-    let (is_negative, digits) = match text {
-        [] | [b'-', ..] if ringkv_base::dialect::is_7_4() => return None,
-        [] => return Some(0),
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] | digits => (false, digits),
-    };
-    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-    let number: u64 = std::str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()?;
-    Some(if is_negative { number.wrapping_neg() } else { number })
+    str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]

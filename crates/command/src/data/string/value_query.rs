@@ -1,11 +1,6 @@
 //! Commands that read a part of a value: GETRANGE, GETBIT, BITCOUNT, BITPOS, and BITFIELD with a single GET.
-//!
-//! Redis 7.0 checks some arguments only after it has found the key, so BITCOUNT of a missing key is 0 whatever follows.
-//! Clients may rely on that, so a [`ValueQuery`] may hold an [`ArgumentError`], which is reported only if the key
-//! exists.
 
 use ringkv_base::codec::reply;
-use ringkv_base::dialect;
 use ringkv_base::value::StringRef;
 
 use crate::errors::CommandError;
@@ -21,23 +16,16 @@ pub(crate) enum ValueQuery {
     /// GETBIT: the bit at this offset.
     Bit(usize),
     /// BITCOUNT: the number of set bits in this range.
-    Count(Result<Span, ArgumentError>),
+    Count(Span),
     /// BITPOS: the offset of the first bit with the given value.
     Position {
         /// The value: set or clear.
         on: bool,
         /// The range to search.
-        span: Result<Span, ArgumentError>,
+        span: Span,
         /// Whether the client gave no end of the range.
         open_ended: bool,
     },
-}
-
-/// An error in an argument.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ArgumentError {
-    NotAnInteger,
-    Syntax,
 }
 
 /// GETRANGE key start end, SUBSTR key start end.
@@ -53,25 +41,15 @@ pub(crate) fn bit(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
 
 /// BITCOUNT key [start [end [BYTE | BIT]]].
 pub(crate) fn count(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
-    Ok(ValueQuery::Count(defer_error(count_span(args))?))
-}
-
-/// Keeps an error for the case that the key exists. Redis 7.4 reports it at once.
-fn defer_error(span: Result<Span, ArgumentError>) -> Result<Result<Span, ArgumentError>, ArgumentError> {
-    if dialect::is_7_4() { span.map(Ok) } else { Ok(span) }
-}
-
-fn count_span(args: &[&[u8]]) -> Result<Span, ArgumentError> {
-    match args.len() {
-        2 => Ok(Span::WHOLE),
-        3 if !dialect::is_7_4() => Ok(span(integer(args, 2)?, -1, SpanUnit::Byte)),
-        length @ (4 | 5) => {
-            let (start, end) = (integer(args, 2)?, integer(args, 3)?);
-            let unit = if length == 5 && !is_reversed(start, end) { unit(args[4])? } else { SpanUnit::Byte };
-            Ok(span(start, end, unit))
-        }
-        _ => Err(ArgumentError::Syntax),
-    }
+    let span = match args.len() {
+        2 => Span::WHOLE,
+        // Valkey takes a start without an end, and Redis does not.
+        3 => span(integer(args, 2)?, -1, SpanUnit::Byte),
+        4 => span(integer(args, 2)?, integer(args, 3)?, SpanUnit::Byte),
+        5 => span(integer(args, 2)?, integer(args, 3)?, unit(args[4])?),
+        _ => return Err(CommandError::Syntax),
+    };
+    Ok(ValueQuery::Count(span))
 }
 
 /// BITPOS key bit [start [end [BYTE | BIT]]].
@@ -81,13 +59,13 @@ pub(crate) fn position(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
         1 => true,
         _ => return Err(CommandError::BitArgument),
     };
-    Ok(ValueQuery::Position { on, span: defer_error(position_span(args))?, open_ended: args.len() < 5 })
+    Ok(ValueQuery::Position { on, span: position_span(args)?, open_ended: args.len() < 5 })
 }
 
-fn position_span(args: &[&[u8]]) -> Result<Span, ArgumentError> {
+fn position_span(args: &[&[u8]]) -> Result<Span, CommandError> {
     let length = args.len();
     if length > 6 {
-        return Err(ArgumentError::Syntax);
+        return Err(CommandError::Syntax);
     }
     let start = if length > 3 { integer(args, 3)? } else { 0 };
     let unit = if length == 6 { unit(args[5])? } else { SpanUnit::Byte };
@@ -95,28 +73,23 @@ fn position_span(args: &[&[u8]]) -> Result<Span, ArgumentError> {
     Ok(Span { start, end, unit })
 }
 
-/// The range from `start` to `end`, which is empty if [`is_reversed`]. BITPOS does not have this special case.
+/// The range from `start` to `end`. It is empty for any value if both count from the end and `start` is behind `end`.
+/// BITPOS does not have this special case.
 fn span(start: i64, end: i64, unit: SpanUnit) -> Span {
-    if is_reversed(start, end) { Span::EMPTY } else { Span { start, end, unit } }
+    if start < 0 && end < 0 && start > end { Span::EMPTY } else { Span { start, end, unit } }
 }
 
-/// Whether both ends are counted from the end of the value and `start` is behind `end`, so that the range is empty for
-/// any length of the value.
-fn is_reversed(start: i64, end: i64) -> bool {
-    start < 0 && end < 0 && start > end
+fn integer(args: &[&[u8]], argument: usize) -> Result<i64, CommandError> {
+    parse_i64(args[argument]).ok_or(CommandError::NotAnInteger)
 }
 
-fn integer(args: &[&[u8]], argument: usize) -> Result<i64, ArgumentError> {
-    parse_i64(args[argument]).ok_or(ArgumentError::NotAnInteger)
-}
-
-fn unit(word: &[u8]) -> Result<SpanUnit, ArgumentError> {
+fn unit(word: &[u8]) -> Result<SpanUnit, CommandError> {
     if word.eq_ignore_ascii_case(b"BIT") {
         Ok(SpanUnit::Bit)
     } else if word.eq_ignore_ascii_case(b"BYTE") {
         Ok(SpanUnit::Byte)
     } else {
-        Err(ArgumentError::Syntax)
+        Err(CommandError::Syntax)
     }
 }
 
@@ -124,8 +97,8 @@ impl ValueQuery {
     /// How many bytes of `value` it goes through at most, if these may be many.
     pub(crate) fn byte_count(self, value: StringRef<'_>) -> usize {
         match self {
-            Self::Range(span) | Self::Count(Ok(span)) | Self::Position { span: Ok(span), .. } => span.byte_count(value),
-            _ => 0,
+            Self::Range(span) | Self::Count(span) | Self::Position { span, .. } => span.byte_count(value),
+            Self::Bit(_) => 0,
         }
     }
 
@@ -144,13 +117,10 @@ impl ValueQuery {
                 reply::integer(out, i64::from(bits::is_set(value.unwrap_or(StringRef::EMPTY), offset)));
             }
             (Self::Count(_), None) => reply::integer(out, 0),
-            (Self::Count(Ok(span)), Some(value)) => write_position(out, Some(bits::count(value, span))),
+            (Self::Count(span), Some(value)) => write_position(out, Some(bits::count(value, span))),
             (Self::Position { on, .. }, None) => reply::integer(out, -i64::from(on)),
-            (Self::Position { on, span: Ok(span), open_ended }, Some(value)) => {
+            (Self::Position { on, span, open_ended }, Some(value)) => {
                 write_position(out, bits::position(value, on, span, open_ended));
-            }
-            (Self::Count(Err(error)) | Self::Position { span: Err(error), .. }, Some(_)) => {
-                reply::error(out, &CommandError::from(error).to_string());
             }
         }
     }
@@ -161,23 +131,12 @@ fn write_position(out: &mut Vec<u8>, number: Option<usize>) {
     reply::integer(out, number.and_then(|place| i64::try_from(place).ok()).unwrap_or(-1));
 }
 
-impl From<ArgumentError> for CommandError {
-    fn from(error: ArgumentError) -> Self {
-        match error {
-            ArgumentError::NotAnInteger => Self::NotAnInteger,
-            ArgumentError::Syntax => Self::Syntax,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use crate::testing::assert_replies;
 
     const SYNTAX: &str = "-ERR syntax error\r\n";
     const NOT_AN_INTEGER: &str = "-ERR value is not an integer or out of range\r\n";
-
-    // The replies were recorded from redis-server 7.0.15.
 
     #[test]
     fn ranges_are_clipped_to_the_value() {
@@ -223,11 +182,11 @@ mod tests {
             ("BITCOUNT b -100 -50", ":4\r\n"),
             ("BITCOUNT b 5 -100", ":0\r\n"),
             ("BITCOUNT b -9223372036854775808 9223372036854775807 BIT", ":26\r\n"),
-            ("BITCOUNT none a", ":0\r\n"),
+            ("BITCOUNT none a", NOT_AN_INTEGER),
             ("BITCOUNT b 1", ":22\r\n"),
             ("BITCOUNT b 5 30 bit x", SYNTAX),
             ("BITCOUNT b 5 30 foo", SYNTAX),
-            ("BITCOUNT b -3 -5 foo", ":0\r\n"),
+            ("BITCOUNT b -3 -5 foo", SYNTAX),
             ("BITCOUNT b 1 0 foo", SYNTAX),
             ("BITCOUNT b -5 -3 foo", SYNTAX),
             ("BITCOUNT b 3 a", NOT_AN_INTEGER),
@@ -247,8 +206,8 @@ mod tests {
             ("BITPOS z 0 8 11 BIT", ":-1\r\n"),
             ("BITPOS z 0 3 2", ":-1\r\n"),
             ("BITPOS z 0 -1 -1", ":16\r\n"),
-            ("BITPOS none 0 x", ":0\r\n"),
-            ("BITPOS none 1 0 1 FOO", ":-1\r\n"),
+            ("BITPOS none 0 x", NOT_AN_INTEGER),
+            ("BITPOS none 1 0 1 FOO", SYNTAX),
             ("BITPOS z 2", "-ERR The bit argument must be 1 or 0.\r\n"),
             ("BITPOS none x", NOT_AN_INTEGER),
             ("BITPOS z 0 8 x FOO", SYNTAX),

@@ -16,12 +16,11 @@ use ringkv_cluster::handler::UpdateContext;
 use super::replies::Replies;
 use crate::request::updates::UpdateContextExt;
 
-/// Replies with longitude and latitude, each with up to 17 decimals.
+/// Replies with longitude and latitude.
 fn reply_point(context: &mut UpdateContext<'_>, point: Point) {
     context.array(2);
-    for degrees in [point.longitude, point.latitude] {
-        context.double_text(format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.').as_bytes());
-    }
+    context.double(point.longitude);
+    context.double(point.latitude);
 }
 
 /// Replies with a distance, which is a string with four decimals in both protocols.

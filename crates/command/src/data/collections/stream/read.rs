@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::database::name_of;
-use ringkv_base::dialect;
 use ringkv_base::value::Stream;
 use ringkv_base::value::stream::{Consumer, ConsumerTimes, Pending, StreamId};
 use ringkv_cluster::handler::UpdateContext;
@@ -26,13 +25,9 @@ const NEW_WITHOUT_GROUP: &str =
 
 /// The error for more streams than ids.
 fn unbalanced(has_group: bool) -> CommandError {
-    let (command, id) = match (dialect::is_7_4(), has_group) {
-        (false, _) => ("XREAD", '$'),
-        (true, false) => ("'xread'", '$'),
-        (true, true) => ("'xreadgroup'", '>'),
-    };
+    let (command, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
     CommandError::text(format!(
-        "ERR Unbalanced {command} list of streams: for each stream key an ID or '{id}' must be specified."
+        "ERR Unbalanced '{command}' list of streams: for each stream key an ID or '{id}' must be specified."
     ))
 }
 
