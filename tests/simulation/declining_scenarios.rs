@@ -146,8 +146,8 @@ async fn reads_go_on_when_one_disk_after_the_other_fills_up() {
 #[tokio::test(start_paused = true)]
 async fn a_node_without_room_can_leave() {
     let cluster = with_declined_writes(setup(4, (3, 2, 2))).await;
-    cluster.request(0, &leave(FULL)).await.unwrap();
-    cluster.wait_until("it has left", |cluster| cluster.node(0).replica().topology.members().len() == 3).await;
+    cluster.change(leave(FULL)).await;
+    assert!(cluster.has_left(FULL));
     assert_readable(&cluster, 0).await;
 }
 
