@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringkv_cluster::node::memory_limit_of_machine;
+use ringkv_cluster::node::{memory_limit_of_machine, resident_memory};
 use ringkv_command::{OpsPerSecond, Server, advance_activity};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -27,8 +27,10 @@ pub(super) async fn sample(server: Arc<Server>, mut workers: Workers) {
         if tick == 0 {
             machine_limit = memory_limit_of_machine();
         }
-        if let Some(limit) = machine_limit {
-            server.node.memory.follow_machine(limit);
+        if let Some(limit) = machine_limit
+            && let Some(resident) = resident_memory()
+        {
+            server.node.memory.follow_machine(limit, resident);
         }
         workers.rebalance();
         server.node.pace.set_cpu_time(workers.cpu_time());

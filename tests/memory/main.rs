@@ -12,6 +12,7 @@ mod commands;
 mod connections;
 mod examples;
 mod full_cache;
+mod growth;
 mod indexes;
 mod pipelines;
 #[path = "../support/mod.rs"]

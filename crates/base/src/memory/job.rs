@@ -184,9 +184,14 @@ impl State {
             self.reservation.memory().release_freed();
             return Ok(());
         }
+        Err(self.halt_for_room())
+    }
+
+    /// How a run ends whose need does not fit now.
+    fn halt_for_room(&self) -> Halt {
         let room = self.reservation.memory().room();
-        let may_wait = self.has_got_room != Some(false) && room.could_fit(need, self.run.access());
-        Err(if may_wait { Halt::Postponed } else { Halt::Refused })
+        let may_wait = self.has_got_room != Some(false) && room.could_fit(self.run.need(), self.run.access());
+        if may_wait { Halt::Postponed } else { Halt::Refused }
     }
 }
 
@@ -236,6 +241,14 @@ pub fn reserve_growth(bytes: usize) -> Result<(), Halt> {
     })
 }
 
+/// Ends the run, because the keys may not grow by so many bytes beside the results that are [pending](super::growth).
+pub fn halt_for_growth(bytes: usize) {
+    with_state(|state| {
+        state.run.growth = state.run.growth.max(bytes);
+        state.run.halt = state.run.halt.or_else(|| Some(state.halt_for_room()));
+    });
+}
+
 /// Moves a run that has become long to the lane for such work. It fails if that has no thread free.
 ///
 /// # Errors
@@ -271,7 +284,6 @@ pub fn end_run() -> Option<Halt> {
             run.bytes[Use::Script as usize] = 0;
             run.bytes[Use::Document as usize] = 0;
             reservation.resize(reservation.bytes().min(run.need().bytes));
-            reservation.memory().note_growth(run.growth);
         }
         run.halt
     })?

@@ -4,5 +4,6 @@
 
 pub mod allocator;
 pub mod cache;
+pub mod growth;
 pub mod job;
 pub mod working;

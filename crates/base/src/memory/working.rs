@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::allocator::release_freed_memory;
 use super::cache::CACHE_BYTES_MAX;
+use super::growth::KeyGrowth;
 
 /// A reply or a result of up to this size needs no reservation.
 pub const SMALL_BYTES: usize = 16 << 10;
@@ -42,6 +43,8 @@ pub struct Room {
     pub growth: usize,
     /// How much it may add once eviction has caught up.
     pub growth_soon: usize,
+    /// While more than this is [pending](super::growth), further results wait until it is stored.
+    pub pending_growth_max: usize,
     /// Whether commands that add data are refused.
     pub is_full: bool,
     /// Whether the node stores no further values and leaves them to the other replicas, in place of being full.
@@ -62,6 +65,7 @@ impl Room {
         capacity: usize::MAX,
         growth: usize::MAX,
         growth_soon: usize::MAX,
+        pending_growth_max: usize::MAX,
         is_full: false,
         declines_values: false,
         evicts: false,
@@ -135,8 +139,8 @@ struct Sums {
     bytes: [AtomicUsize; 5],
     /// What was given back since the allocator last returned its free memory to the system.
     freed: AtomicUsize,
-    /// What was admitted to the keys since [`WorkingMemory::forget_growth`].
-    growth: AtomicUsize,
+    /// What results add to the keys.
+    growth: Arc<KeyGrowth>,
     room: OnceLock<Box<dyn Fn() -> Room + Send + Sync>>,
     /// The capacity and the growth that the first waiter needs, if that is a write.
     awaited_capacity: AtomicUsize,
@@ -289,27 +293,13 @@ impl WorkingMemory {
     #[must_use]
     pub fn admit_quick_work(&self, need: Need) -> bool {
         let room = self.room();
-        let fits = need.growth <= room.growth && self.taken(room).saturating_add(need.bytes) <= room.capacity;
-        if fits && need.growth > 0 {
-            self.note_growth(need.growth);
-        }
-        fits
+        need.growth <= room.growth && self.taken(room).saturating_add(need.bytes) <= room.capacity
     }
 
-    /// Notes an addition to the keys, for a node that does not count these.
-    pub fn note_growth(&self, bytes: usize) {
-        self.0.growth.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    /// The bytes noted as added to the keys since the last call of `forget_growth`.
+    /// What results add to the keys before the limit sees it.
     #[must_use]
-    pub fn recent_growth(&self) -> usize {
-        self.0.growth.load(Ordering::Relaxed)
-    }
-
-    /// Resets `recent_growth` to 0.
-    pub fn forget_growth(&self) {
-        self.0.growth.store(0, Ordering::Relaxed);
+    pub fn growth(&self) -> &Arc<KeyGrowth> {
+        &self.0.growth
     }
 }
 
@@ -401,10 +391,11 @@ impl Charge {
             let running = memory.of(Kind::Job);
             let settles_for_less = is_minor || running <= room.minor_bytes();
             let bytes = if settles_for_less { need.bytes } else { need.bytes.saturating_mul(2) };
-            if self.grow(room, Need { bytes, ..need }, need.bytes.saturating_mul(2) - bytes) {
+            let may_add = need.growth == 0 || memory.growth().admits(room, need.growth);
+            if may_add && self.grow(room, Need { bytes, ..need }, need.bytes.saturating_mul(2) - bytes) {
                 break true;
             }
-            if running > room.minor_bytes() {
+            if running > room.minor_bytes() || !may_add && memory.growth().is_pending() {
                 deadline = Instant::now() + PATIENCE;
             }
             if !room.could_fit(need, access) || Instant::now() >= deadline.min(began + WAIT_MAX) {

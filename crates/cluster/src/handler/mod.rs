@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::config::EventClasses;
+use ringkv_base::memory::growth::PendingGrowth;
 use ringkv_base::memory::working::{SMALL_BYTES, WorkingMemory};
 use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::time::UnixMs;
@@ -165,6 +166,8 @@ pub struct UpdateContext<'a> {
     pub pending_bytes: usize,
     /// What its changes add to the keys, unless that is little.
     pub growth: usize,
+    /// Makes that growth count until the changes are stored. A nested command leaves this to its transaction or script.
+    pub pending_growth: Option<PendingGrowth>,
     /// The size of the large values that it has given further keys without a copy. Sending them may still take memory.
     pub shared_bytes: usize,
     /// Set if the end of a large reply may be left to be encoded while it is sent. The handler then puts it here.
@@ -204,6 +207,7 @@ impl<'a> UpdateContext<'a> {
             reserved_len: out.len() + SMALL_BYTES,
             pending_bytes: 0,
             growth: 0,
+            pending_growth: None,
             shared_bytes: 0,
             streamed: None,
             out,

@@ -34,7 +34,9 @@ use crate::replica::Replica;
 pub(crate) use addresses::Addresses;
 pub(crate) use history::NodeHistory;
 pub(crate) use membership::Membership;
-pub use memory::{IndexCharge, IndexStage, Loaded, LongWrite, Unloaded, memory_limit_of_machine, run_cooling};
+pub use memory::{
+    IndexCharge, IndexStage, Loaded, LongWrite, Unloaded, memory_limit_of_machine, resident_memory, run_cooling,
+};
 pub use memory::{Limits, Memory};
 use pace::Pace;
 use password_change::PasswordChange;
@@ -142,7 +144,10 @@ impl Node {
         let room_of = |node: Arc<Self>| {
             let is_replicated = !node.replica.topology.is_unreplicated();
             let copies = if is_replicated { 2 } else { usize::from(node.persistence.disk().is_some()) };
-            Room { copies, ..node.memory.room() }
+            let room = node.memory.room();
+            // The other members compute results at the same time, and this node sees them only when it has to store them.
+            let pending_growth_max = room.pending_growth_max / node.replica.topology.members().len().max(1);
+            Room { pending_growth_max, copies, ..room }
         };
         let node = Arc::downgrade(self);
         self.replica.store.observers().tracking.count_in(&self.replica.working_memory);

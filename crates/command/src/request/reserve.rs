@@ -3,8 +3,9 @@
 //! A quick run takes little, so it only checks that the node has room. If it has none, the run is repeated as a job, which
 //! reserves, and may wait. After an error of these functions the executor decides the reply.
 
+use ringkv_base::memory::growth::{MINOR_GROWTH_BYTES, PendingGrowth};
 use ringkv_base::memory::job::{self, Use};
-use ringkv_base::memory::working::{Need, SMALL_BYTES, WorkingMemory};
+use ringkv_base::memory::working::{Need, Room, SMALL_BYTES, WorkingMemory};
 use ringkv_cluster::handler::UpdateContext;
 
 use super::work::{Work, interrupt};
@@ -38,15 +39,22 @@ pub(crate) fn building(context: &mut UpdateContext<'_>, bytes: impl FnOnce() -> 
 /// Reserves room for a write: so many `bytes` go to the other replicas and the log, and the keys grow by `growth`.
 #[inline]
 pub(crate) fn write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
-    if bytes <= SMALL_BYTES { Ok(()) } else { large_write(context, bytes, growth) }
+    if bytes > SMALL_BYTES {
+        large_write(context, bytes, growth)
+    } else if growth > MINOR_GROWTH_BYTES {
+        small_write(context, growth)
+    } else {
+        Ok(())
+    }
 }
 
 /// Reserves room for giving a further key a large value without a copy, by which the keys count for `growth` more.
 pub(crate) fn shared_value(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
     context.shared_bytes += bytes;
+    let Some(room) = context.memory.map(WorkingMemory::room) else { return Ok(()) };
     // The value takes no memory until one of the keys changes, so eviction may catch up afterwards.
-    let evicting = context.memory.map(WorkingMemory::room).filter(|room| room.evicts);
-    large_write(context, 0, evicting.map_or(growth, |room| growth.min(room.growth_soon / 2)))
+    let needed = if room.evicts { growth.min(room.growth_soon / 2) } else { growth };
+    grow_keys(context, room, growth, needed)
 }
 
 /// Reserves room for sending so many bytes of values to the other replicas and the log.
@@ -57,16 +65,58 @@ pub(crate) fn copies(context: &mut UpdateContext<'_>, bytes: usize) -> Result<()
 #[cold]
 fn large_write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> Result<(), CommandError> {
     let Some(room) = context.memory.map(WorkingMemory::room) else { return Ok(()) };
-    // A transaction is judged by what all its commands add and delete.
-    let growth = if context.is_nested { 0 } else { growth };
-    if growth > SMALL_BYTES && room.is_full {
-        return Err(CommandError::text(OUT_OF_MEMORY));
-    }
+    refuse_if_full(context, room, growth)?;
     let copies = bytes.saturating_mul(room.copies);
-    require(context, Use::Copies, Need { bytes: copies, growth })?;
+    require(context, Use::Copies, Need { bytes: copies, growth: if context.is_nested { 0 } else { growth } })?;
     context.pending_bytes += bytes + copies;
+    grow_keys(context, room, growth, growth)
+}
+
+/// Checks a small write only if it adds more than its request has. The requests of a batch bound what the others add.
+#[inline(never)]
+fn small_write(context: &mut UpdateContext<'_>, growth: usize) -> Result<(), CommandError> {
+    let request_bytes: usize = context.args.iter().map(|word| word.len()).sum();
+    match context.memory {
+        Some(memory) if growth > request_bytes + MINOR_GROWTH_BYTES => {
+            grow_keys(context, memory.room(), growth, growth)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Notes that the command adds `growth` to the keys, of which they need room for `needed` now.
+fn grow_keys(context: &mut UpdateContext<'_>, room: Room, growth: usize, needed: usize) -> Result<(), CommandError> {
+    if growth <= MINOR_GROWTH_BYTES {
+        return Ok(());
+    }
+    refuse_if_full(context, room, growth)?;
     context.growth += growth;
-    Ok(())
+    // A transaction is judged by what all its commands add and delete.
+    if context.is_nested { Ok(()) } else { pending_growth(context, room, growth, needed) }
+}
+
+/// Refuses a command of its own whose node has become full since its batch began.
+fn refuse_if_full(context: &UpdateContext<'_>, room: Room, growth: usize) -> Result<(), CommandError> {
+    let is_refused = room.is_full && !context.is_nested && growth > MINOR_GROWTH_BYTES;
+    if is_refused { Err(CommandError::text(OUT_OF_MEMORY)) } else { Ok(()) }
+}
+
+/// Makes `growth` count until the changes of the run are stored, if the keys have the `needed` room beside other results.
+pub(crate) fn pending_growth(
+    context: &mut UpdateContext<'_>,
+    room: Room,
+    growth: usize,
+    needed: usize,
+) -> Result<(), CommandError> {
+    let Some(memory) = context.memory else { return Ok(()) };
+    let pending = context.pending_growth.get_or_insert_with(|| PendingGrowth::new(memory.growth()));
+    if pending.try_add(room, growth, needed) {
+        return Ok(());
+    }
+    if !context.must_be_quick() {
+        job::halt_for_growth(needed);
+    }
+    Err(interrupt(context))
 }
 
 /// Both for a new value of so many bytes that takes the place of the key at `position`.

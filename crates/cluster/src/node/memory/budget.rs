@@ -20,6 +20,8 @@ const SPARE_DIVISOR: usize = 16;
 /// The loaded scripts, the evaluated ones and the tracked keys may each take this fraction of the allowance, and so may
 /// subscriptions before they count as keys do. That leaves half of it to requests.
 const CACHE_DIVISOR: usize = 8;
+/// Results of this fraction of the allowance may be pending however full the node is, so that small ones need not take turns.
+const PENDING_DIVISOR: usize = 64;
 
 /// Cooling keeps this fraction of the limit free.
 const COOLED_DIVISOR: usize = 10;
@@ -108,10 +110,12 @@ impl Budget {
         let evicts = at_limit == AtLimit::Evicts;
         let kept = self.limit - self.limit / DISPLACED_DIVISOR;
         let freed_soon = if evicts { usize::MAX } else { growth.saturating_add(self.coolable) };
+        let until_full = if evicts { growth } else { growth.min(self.limit.saturating_sub(self.stored)) };
         Room {
             capacity: growth.saturating_add(self.allowance / 2),
             growth,
             growth_soon: growth.max(freed_soon.min(self.allowance / 2)),
+            pending_growth_max: until_full.saturating_add(self.allowance / PENDING_DIVISOR),
             is_full: self.is_full(at_limit),
             declines_values: false,
             evicts,

@@ -127,7 +127,7 @@ impl IndexCharge {
 
     /// Counts the index as so large.
     pub fn resize(&mut self, memory: &Memory, bytes: usize, stage: IndexStage) {
-        memory.replica.working_memory.note_growth(bytes.saturating_sub(self.bytes));
+        memory.replica.working_memory.growth().note(bytes.saturating_sub(self.bytes));
         let is_tentative = stage != IndexStage::Built && memory.limit() > 0 && memory.at_limit() == AtLimit::Refuses;
         self.count(bytes, is_tentative);
     }

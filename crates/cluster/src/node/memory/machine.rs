@@ -1,16 +1,20 @@
 //! The limit at which the system kills or throttles the process: that of its cgroup, or the memory of its machine.
 //!
 //! A node without `maxmemory` does not count its keys while it writes, so it goes by its resident memory. It evicts nothing by this limit.
+//! Keys that share a value take its memory once, but each has its own copy after a start. So a node whose keys have shared
+//! much does count them, and goes by what they will take then if that is more.
 
 use std::fs::read_to_string;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringkv_base::memory::working::Room;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::util::task::spawn_blocking;
 
-use super::Memory;
 use super::budget::cache_bytes_max;
+use super::{Memory, PROCESS_BYTES};
 
 /// In percent of the limit: where the node warns, and how far it has to fall before it warns again.
 const WARNING_PERCENT: usize = 85;
@@ -20,11 +24,16 @@ const RESERVE_DIVISOR: usize = 32;
 const RESERVE_BYTES_MAX: usize = 256 << 20;
 /// A full node that has grown by this much has not reused what its clients have deleted.
 const NOTICED_BYTES: usize = 1 << 20;
+/// The keys are counted once they have shared this fraction of the reserve.
+const SHARED_DIVISOR: usize = 4;
+/// A start takes this fraction more than the keys count for: for pages that are partly used, and for the files that it reads.
+const START_DIVISOR: usize = 8;
 
 /// The latest measurement, and what follows from it.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Machine {
     limit: usize,
+    /// The resident memory, or what it will be after a start if that is more.
     resident: usize,
     working: usize,
     has_warned: bool,
@@ -48,6 +57,7 @@ impl Machine {
             capacity: growth.max(self.reserve() / 4),
             growth,
             growth_soon,
+            pending_growth_max: growth.max(self.reserve() / 4),
             is_full: self.is_full,
             declines_values: false,
             cache_bytes_max: cache_bytes_max(self.limit),
@@ -79,16 +89,19 @@ impl Machine {
 }
 
 impl Memory {
-    /// Compares the memory of the process with this limit of its machine. Call it ten times a second.
-    pub fn follow_machine(&self, limit: usize) {
-        let Some(resident) = read_to_string("/proc/self/status").ok().and_then(|status| resident_in(&status)) else {
-            return;
-        };
+    /// Compares the `resident` memory of the process with this limit of its machine. Call it ten times a second.
+    pub fn follow_machine(&self, limit: usize, resident: usize) {
         let working = &self.replica.working_memory;
         let before = self.machine.lock().unwrap_or_default();
-        let machine = before.after(limit, resident, working.bytes(), || self.usage().keys);
+        let added = working.growth().recent();
+        // Until the keys are counted, the recent growth stands for the values that they share.
+        let after_start = self.bytes_after_start(Machine { limit, ..before }.reserve());
+        let needed = resident.max(after_start.map_or(0, |bytes| bytes + working.bytes()));
+        let machine = before.after(limit, needed, working.bytes(), || self.usage().keys);
         *self.machine.lock() = Some(machine);
-        working.forget_growth();
+        if after_start.is_some() {
+            working.growth().forget_recent(added);
+        }
         // Not all that is freed has been counted, such as the copies of values on their way to peers.
         if self.limit() > 0 && resident > before.resident.max(self.limit().saturating_add(self.allowance())) {
             let working = working.clone();
@@ -98,10 +111,32 @@ impl Memory {
             self.is_in_use.store(true, Ordering::Relaxed);
             tracing::warn!(
                 resident,
+                needed,
                 limit,
                 "this node is near the memory limit of its container or machine: give it more, or set maxmemory to 70 % of that limit, and 192 MiB below it at least"
             );
         }
+    }
+
+    /// What the process will take after a start, or 0 if the keys share too little for that to matter beside the `reserve`.
+    /// `None` while the keys are being counted, which the first such call begins.
+    fn bytes_after_start(&self, reserve: usize) -> Option<usize> {
+        let shares_much = self.replica.working_memory.growth().shared() > reserve / SHARED_DIVISOR;
+        if self.limit() > 0 || !shares_much || is_on(Mutation::CopiesTakeNoRoom) {
+            return Some(0);
+        }
+        let is_counted = self.counts_for_machine.get_or_init(|| {
+            let is_counted = Arc::new(AtomicBool::new(false));
+            let replica = Arc::clone(&self.replica);
+            let done = Arc::clone(&is_counted);
+            spawn_blocking(move || {
+                replica.store.count_memory();
+                done.store(true, Ordering::Release);
+            });
+            is_counted
+        });
+        let stored = is_counted.load(Ordering::Acquire).then(|| self.stored_bytes())?;
+        Some(PROCESS_BYTES + stored + stored / START_DIVISOR)
     }
 
     /// The limit of its container or machine, if that is known, and whether the node is near it.
@@ -134,9 +169,11 @@ fn limit_in(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
     Some((memory + swap).min(least("memory", "memory.memsw.limit_in_bytes")))
 }
 
-/// The memory of a process that the system cannot take back. Pages of files are not part of that.
-fn resident_in(status: &str) -> Option<usize> {
-    Some(bytes_after(status, "RssAnon:")? + bytes_after(status, "VmSwap:").unwrap_or(0))
+/// The memory of this process that the system cannot take back. Pages of files are not part of that.
+#[must_use]
+pub fn resident_memory() -> Option<usize> {
+    let status = read_to_string("/proc/self/status").ok()?;
+    Some(bytes_after(&status, "RssAnon:")? + bytes_after(&status, "VmSwap:").unwrap_or(0))
 }
 
 fn bytes_after(text: &str, label: &str) -> Option<usize> {

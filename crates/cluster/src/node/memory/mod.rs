@@ -14,8 +14,8 @@ mod machine;
 mod peer_rooms;
 mod subscriptions;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -42,7 +42,7 @@ use keeping::Keeping;
 pub use limits::Limits;
 pub use loading::{Loaded, Unloaded};
 use machine::Machine;
-pub use machine::memory_limit_of_machine;
+pub use machine::{memory_limit_of_machine, resident_memory};
 use peer_rooms::PeerRooms;
 use subscriptions::SubscriptionMemory;
 
@@ -88,6 +88,8 @@ pub struct Memory {
     allowance_bytes_min: AtomicUsize,
     /// Set once the resident memory has been measured.
     machine: Mutex<Option<Machine>>,
+    /// Set once the store counts its keys for the limit of the machine. It is true when all slots do.
+    counts_for_machine: OnceLock<Arc<AtomicBool>>,
     policy: Mutex<MaxmemoryPolicy>,
     /// Held while the slots begin or cease to count, so that they end up as the last change wants them.
     changing: Mutex<()>,
@@ -153,6 +155,7 @@ impl Memory {
             limit: AtomicUsize::new(0),
             allowance_bytes_min: AtomicUsize::new(ALLOWANCE_BYTES_MIN),
             machine: Mutex::default(),
+            counts_for_machine: OnceLock::new(),
             policy: Mutex::new(replica.config.maxmemory_policy),
             changing: Mutex::default(),
             is_exhausted: AtomicBool::new(false),
@@ -331,7 +334,7 @@ impl Memory {
         let room = match self.budget() {
             Some(budget) => budget.room(self.at_limit()),
             None => {
-                self.machine.lock().map_or(Room::UNLIMITED, |it| it.room(self.replica.working_memory.recent_growth()))
+                self.machine.lock().map_or(Room::UNLIMITED, |it| it.room(self.replica.working_memory.growth().recent()))
             }
         };
         if self.replica.is_disk_well() {

@@ -89,6 +89,7 @@ impl Replica {
                 version = self.store.version_of(Slot::of_key(key), key).unwrap_or(version);
             }
             let value = self.stored_base(key, version).ok_or(UnknownValue::NoBase)?;
+            self.working_memory.growth().note_shared(value.as_ref().byte_len());
             return Ok(Some(ReceivedValue::Owned(value)));
         }
         if payload.format != Format::Delta {

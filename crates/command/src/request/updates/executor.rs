@@ -8,18 +8,19 @@ use bytes::Bytes;
 use fnv::FnvHasher;
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::database::Database;
+use ringkv_base::memory::growth::MINOR_GROWTH_BYTES;
 use ringkv_base::memory::job::{self, Halt, NO_ROOM};
 use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_base::ring::Slot;
 use ringkv_base::value::limits::COLLECTION_BYTES_MAX;
 use ringkv_base::value::{Value, sharing};
-use ringkv_cluster::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
+use ringkv_cluster::coordinator::{Action, Executor, Keys, RunScope, ScriptCall, ScriptMode, StepRef, Traits, Update};
 use ringkv_cluster::handler::{Change, Interruption, UpdateContext};
 
-use crate::catalog::spec::{CommandId, CommandSpec};
+use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::catalog::table;
 use crate::data::key::read_query;
-use crate::errors::CommandError;
+use crate::errors::{CommandError, OUT_OF_MEMORY};
 use crate::request::reserve;
 use crate::services::transaction::context::{NodeCommands, TransactionContext};
 use crate::services::{scripting, transaction};
@@ -100,10 +101,11 @@ impl Executor for Commands {
                 (None, None) => Err(CommandError::unknown_command(update.args[0], [])),
             }),
         };
-        if let Err(error) = result.and_then(|()| check_changes(update, scope.as_ref())) {
+        if let Err(error) = result.and_then(|()| check_changes(action, update, scope.as_ref())) {
             update.out.truncate(reply_at);
             update.changes.clear();
             update.messages.clear();
+            update.pending_growth = None;
             if update.interruption.is_none() {
                 reply::error(update.out, &error.to_string());
             }
@@ -138,6 +140,7 @@ fn end_halted_run(halt: Halt, reply_at: usize, update: &mut UpdateContext<'_>) {
     drop_reply(reply_at, update);
     update.changes.clear();
     update.messages.clear();
+    update.pending_growth = None;
     update.interruption = (halt == Halt::Postponed).then_some(Interruption::TooSlow);
     if halt == Halt::Refused {
         reply::error(update.out, NO_ROOM);
@@ -177,7 +180,11 @@ pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
 /// Fails if an update leaves a collection that is too large to be sent to another replica, or anything that some node of
 /// the cluster cannot store.
 #[inline]
-fn check_changes(update: &mut UpdateContext<'_>, scope: Option<&RunScope<'_>>) -> Result<(), CommandError> {
+fn check_changes(
+    action: Option<&Action>,
+    update: &mut UpdateContext<'_>,
+    scope: Option<&RunScope<'_>>,
+) -> Result<(), CommandError> {
     if update.shared_bytes > 0 {
         reserve_for_shared_values(update, scope)?;
     }
@@ -198,8 +205,48 @@ fn check_changes(update: &mut UpdateContext<'_>, scope: Option<&RunScope<'_>>) -
         check_placement(update, scope)?;
     }
     match scope {
-        Some(scope) if update.growth > SMALL_BYTES => check_room_of_replicas(update, scope),
+        Some(scope) if update.growth > MINOR_GROWTH_BYTES => check_growth(action, update, scope),
         _ => Ok(()),
+    }
+}
+
+/// Fails unless this node and the other replicas have room for what an update adds. A single command has checked this node itself.
+#[cold]
+fn check_growth(
+    action: Option<&Action>,
+    update: &mut UpdateContext<'_>,
+    scope: &RunScope<'_>,
+) -> Result<(), CommandError> {
+    if update.interruption.is_some() {
+        return Ok(());
+    }
+    if let Some(program) = action.filter(|action| action.is_program()) {
+        let room = scope.replica.working_memory.room();
+        if room.is_full && room.growth == 0 && needs_free_memory(program) {
+            return Err(CommandError::text(OUT_OF_MEMORY));
+        }
+        reserve::pending_growth(update, room, update.growth, update.growth)?;
+    }
+    if update.growth > SMALL_BYTES { check_room_of_replicas(update, scope) } else { Ok(()) }
+}
+
+/// Whether a script or a transaction was let in only because no node was full when its batch began.
+fn needs_free_memory(program: &Action) -> bool {
+    let is_unrestricted = |call: &ScriptCall| call.mode != ScriptMode::MemoryFull;
+    match program {
+        Action::Script(call) => is_unrestricted(call),
+        Action::Transaction(transaction) => transaction.steps().any(|step| match step {
+            StepRef::Command(words) => {
+                table::resolve(words.map(|word| word.bytes)).is_ok_and(|spec| spec.flags.contains(Flags::DENYOOM))
+            }
+            StepRef::Script(call) => is_unrestricted(call),
+        }),
+        Action::Command(_)
+        | Action::Query(_)
+        | Action::Series(_)
+        | Action::Repair
+        | Action::Settle
+        | Action::Decide(_) => false,
     }
 }
 
@@ -259,7 +306,7 @@ fn check_placement(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> Result<(
 #[cold]
 fn check_room_of_replicas(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> Result<(), CommandError> {
     let topology = &*scope.replica.topology;
-    if topology.is_fully_replicated() || update.interruption.is_some() {
+    if topology.is_fully_replicated() {
         return Ok(());
     }
     let mut written = vec![0; topology.number_limit()];

@@ -111,6 +111,8 @@ pub(crate) struct TransactionContext<'a> {
     streams: Option<Box<Streams>>,
     /// Set in a job, and if the node has a `maxmemory`.
     growth: Option<Box<Growth<'a>>>,
+    /// The sum of what its commands have added, as far as they report that. It stands for `growth` where that is not set.
+    growth_max: usize,
 }
 
 impl<'a> TransactionContext<'a> {
@@ -154,6 +156,7 @@ impl<'a> TransactionContext<'a> {
             lookups: [0; 2],
             shared_bytes: 0,
             streams: None,
+            growth_max: 0,
             growth: scope
                 .filter(|scope| scope.may_block || scope.node.memory.limit() > 0)
                 .map(|scope| Box::new(Growth::new(&scope.node.memory))),
@@ -261,7 +264,7 @@ impl<'a> TransactionContext<'a> {
     /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`; or too
     /// few replicas can log its changes.
     pub(crate) fn finish(mut self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-        if self.growth.is_some() && !self.is_stopped() {
+        if (self.growth.is_some() || self.growth_max > 0) && !self.is_stopped() {
             Need { bytes: update.pending_bytes, growth: update.growth } = self.reserve_changes();
         }
         if let Err(error) = self.check_limits() {
@@ -371,6 +374,7 @@ impl<'a> TransactionContext<'a> {
         loop {
             let pending_bytes;
             let shared_bytes;
+            let growth;
             let mut streamed = None;
             let (result, interruption) = {
                 let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| self.keys[key].name()).collect();
@@ -388,11 +392,13 @@ impl<'a> TransactionContext<'a> {
                 let result = updates::call(spec, handler, &mut context);
                 pending_bytes = context.pending_bytes;
                 shared_bytes = context.shared_bytes;
+                growth = context.growth;
                 (result.map(|()| (context.changes, context.more_keys, context.messages)), context.interruption)
             };
             self.interruption = self.interruption.or(interruption);
             self.produced_bytes += pending_bytes;
             self.shared_bytes += shared_bytes;
+            self.growth_max += growth;
             let (changes, mut more_keys, messages) = result?;
             if more_keys.is_empty() {
                 if let Some(end) = streamed {
@@ -444,8 +450,9 @@ impl<'a> TransactionContext<'a> {
         context.is_nested = true;
         context.memory = memory;
         let result = updates::call(spec, handler, &mut context);
-        let UpdateContext { changes, messages, interruption, pending_bytes, .. } = context;
+        let UpdateContext { changes, messages, interruption, pending_bytes, growth, .. } = context;
         self.produced_bytes += pending_bytes;
+        self.growth_max += growth;
         self.interruption = self.interruption.or(interruption);
         result?;
         self.messages.extend(messages);

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::database::Database;
+use ringkv_base::memory::growth::PendingGrowth;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::ring::Slot;
@@ -68,14 +69,15 @@ pub(super) struct RunResult {
     pub(in crate::coordinator::update) messages: Vec<OwnedMessage>,
     pub(in crate::coordinator::update) interruption: Option<Interruption>,
     pub(super) pending_bytes: usize,
+    pub(super) pending_growth: Option<PendingGrowth>,
 }
 
 impl From<UpdateContext<'_>> for RunResult {
     #[inline]
     fn from(
-        UpdateContext { changes, more_keys, peeked, messages, interruption, pending_bytes, .. }: UpdateContext<'_>,
+        UpdateContext { changes, more_keys, peeked, messages, interruption, pending_bytes, pending_growth, .. }: UpdateContext<'_>,
     ) -> Self {
-        Self { changes, more_keys, peeked, messages, interruption, pending_bytes }
+        Self { changes, more_keys, peeked, messages, interruption, pending_bytes, pending_growth }
     }
 }
 

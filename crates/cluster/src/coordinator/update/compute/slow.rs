@@ -136,6 +136,8 @@ impl UpdateEngine {
         loop {
             let mut out = Vec::new();
             let mut result = command.with_ref(|update| self.run_on(update, &current, scope, now, &mut out));
+            // Its changes are never written, and a later run must not wait for them.
+            result.pending_growth = None;
             if result.is_killed()
                 || job::halt() == Some(Halt::Postponed)
                 || scope

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::memory::allocator::release_freed_memory;
+use ringkv_base::memory::growth::PendingGrowth;
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_base::mutation::{Mutation, is_on};
@@ -40,7 +41,7 @@ use crate::replica::Charge;
 /// An update begins only in the first half of that time, since a series that is cut off has its whole group computed again.
 const GROUP_TIME_MAX: Duration = Duration::from_millis(25);
 const REPLY_BYTES_MAX: usize = 16 << 20;
-/// The same after so many bytes of large results. Each was checked against the room of the node as if it were alone.
+/// A group also ends after so many bytes of large results, which its proposer holds and sends all at once.
 const RESULT_BYTES_MAX: usize = 16 << 20;
 /// The same after so many bytes of the replies and messages that the ledgers have to store.
 pub(in crate::coordinator::update) const STORED_BYTES_MAX: usize = 1 << 20;
@@ -71,6 +72,8 @@ pub(in crate::coordinator::update) struct Workspace {
     result_bytes: usize,
     /// What its proposer holds until it has ended, unless that is little.
     charge: Option<Charge>,
+    /// What the updates of the group add to the keys, unless that is little.
+    pub(in crate::coordinator::update) pending_growth: Option<PendingGrowth>,
 }
 
 pub(in crate::coordinator::update) struct WorkspaceKey {
@@ -134,6 +137,7 @@ impl Workspace {
             stored_bytes: 0,
             result_bytes: 0,
             charge: None,
+            pending_growth: None,
         }
     }
 
@@ -153,6 +157,7 @@ impl Workspace {
         self.earlier_bytes = self.replies.len();
         self.stored_bytes = 0;
         self.result_bytes = 0;
+        self.pending_growth = None;
     }
 
     /// Notes that the group follows others whose changes the store does not show yet.
@@ -337,8 +342,10 @@ impl Workspace {
         self.find_named_keys(engine, update, positions);
         let (reply_at, now) = (replies.len(), self.now);
         let mut result;
-        loop {
+        let growth = loop {
             result = self.run(engine, update, positions, scope, replies);
+            // A run that is repeated must not wait for its own earlier result.
+            let growth = result.pending_growth.take();
             if let Some(interruption) = result.interruption {
                 return Err(interruption);
             }
@@ -349,7 +356,7 @@ impl Workspace {
                 continue;
             }
             if result.more_keys.is_empty() {
-                break;
+                break growth;
             }
             if !scope.may_block && may_fail_on_guess(&engine.coordinator, &update.keys, &result.more_keys) {
                 return Err(Interruption::TooSlow);
@@ -370,9 +377,12 @@ impl Workspace {
             // This node's copy of a key may have changed since the run has looked at it.
             let versions = positions[before..].iter().map(|&key| self.keys[key].copy.live_version(now));
             if has_ended && versions.eq(result.peeked.iter().copied()) {
-                break;
+                break growth;
             }
             replies.truncate(reply_at);
+        };
+        if let Some(growth) = growth {
+            growth.add_to(&mut self.pending_growth);
         }
         let pending_bytes = result.pending_bytes + replies.len() - reply_at;
         if pending_bytes > SMALL_BYTES {

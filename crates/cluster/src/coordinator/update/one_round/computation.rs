@@ -119,6 +119,9 @@ impl<'a> Computation<'a> {
                 None => Messages::Unrecorded(std::mem::take(&mut self.workspace.messages)),
             })
         });
+        if let Some(growth) = self.workspace.pending_growth.take() {
+            growth.add_to(&mut computed.pending_growth);
+        }
         let first_output = computed.outputs.len();
         computed.outputs.append(&mut self.workspace.outputs);
         Some(Group {

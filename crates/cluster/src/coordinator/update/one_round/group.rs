@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::ledger::{Entry, KeyUse, Receipt};
+use ringkv_base::memory::growth::PendingGrowth;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::record::Record;
@@ -38,6 +39,8 @@ pub(super) struct Computed {
     pub(super) outputs: Vec<Output>,
     pub(super) replies: Bytes,
     pub(super) ledger_entries: Vec<u8>,
+    /// What the groups add to the keys, until all are decided.
+    pub(super) pending_growth: Option<PendingGrowth>,
 }
 
 /// A key that a group has used.

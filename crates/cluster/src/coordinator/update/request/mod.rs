@@ -233,7 +233,8 @@ impl Action {
 
     /// Whether it is a script or a transaction.
     #[inline]
-    pub(super) fn is_program(&self) -> bool {
+    #[must_use]
+    pub fn is_program(&self) -> bool {
         matches!(self, Self::Script(_) | Self::Transaction(_))
     }
 

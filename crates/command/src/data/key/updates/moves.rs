@@ -64,6 +64,7 @@ fn put_copy(context: &mut UpdateContext<'_>, source: CurrentValue<'_>, growth: u
         && let Some(value) = source.shared()
     {
         reserve::shared_value(context, bytes, growth)?;
+        note_shared(context, growth);
         context.put(1, value, source.expires_at);
         return Ok(());
     }
@@ -72,8 +73,18 @@ fn put_copy(context: &mut UpdateContext<'_>, source: CurrentValue<'_>, growth: u
         reserve::building(context, || bytes)?;
     }
     reserve::write(context, bytes, growth)?;
+    if matches!(source.value, ValueRef::Tree(_)) {
+        note_shared(context, growth);
+    }
     context.put(1, source.value.to_value(), source.expires_at);
     Ok(())
+}
+
+/// Notes that the keys grow by so many bytes without taking further memory.
+fn note_shared(context: &UpdateContext<'_>, growth: usize) {
+    if let Some(memory) = context.memory {
+        memory.growth().note_shared(growth);
+    }
 }
 
 /// COPY source destination [DB destination-db] [REPLACE].

@@ -3,7 +3,7 @@
 //! Nothing is stored before the run has ended, so one that does not fit has no effect. One that adds nothing is never refused:
 //! the clients of a full node have to be able to delete.
 
-use ringkv_base::memory::working::{Need, SMALL_BYTES};
+use ringkv_base::memory::working::Need;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::ValueRef;
 use ringkv_cluster::handler::CurrentValue;
@@ -42,10 +42,11 @@ impl<'a> Growth<'a> {
         self.after -= std::mem::replace(&mut copy.counted_bytes, counted) as usize;
     }
 
-    /// What the changes so far need, in a transaction of so many keys; `None` if they add nothing, or need little.
-    pub(super) fn need(&self, keys: usize) -> Option<Need> {
-        let growth = self.after.checked_sub(self.before).filter(|&growth| growth > 0)?;
-        let bytes = self.memory.transaction_bytes(keys) + growth;
-        (bytes > SMALL_BYTES).then_some(Need { bytes, growth })
+    /// What the changes so far need, in a transaction of so many keys. That is nothing if they add nothing.
+    pub(super) fn need(&self, keys: usize) -> Need {
+        match self.after.saturating_sub(self.before) {
+            0 => Need::default(),
+            growth => Need { bytes: self.memory.transaction_bytes(keys) + growth, growth },
+        }
     }
 }

@@ -28,10 +28,13 @@ impl<'a> TransactionContext<'a> {
     /// Reserves the memory of the changes, messages and listings so far, and returns how much that is. Without room, the run is stopped.
     #[inline(never)]
     pub(super) fn reserve_changes(&mut self) -> Need {
-        let mut need = self.growth.as_ref().and_then(|growth| growth.need(self.keys.all.len())).unwrap_or_default();
+        let mut need = match &self.growth {
+            Some(growth) => growth.need(self.keys.all.len()),
+            None => Need { bytes: self.growth_max, growth: self.growth_max },
+        };
         need.bytes += MESSAGE_COPIES * self.published_bytes + self.listed_bytes;
         let fits = match self.memory() {
-            _ if need.bytes <= SMALL_BYTES => return Need::default(),
+            _ if need.bytes <= SMALL_BYTES => return Need { bytes: 0, ..need },
             Some(memory) if !self.may_block() => memory.admit_quick_work(need),
             _ => job::reserve(Use::Changes, need.bytes).and_then(|()| job::reserve_growth(need.growth)).is_ok(),
         };

@@ -161,6 +161,7 @@ impl Round {
         self.peers.note_unsent(&engine.replica, &mut self.groups);
         if let Some(permit) = self.permit.take() {
             permit.release(&engine.replica.topology);
+            self.computed.pending_growth = None;
             let has_charge = |group: &UpdateGroup| group.charge.as_ref().is_some_and(|charge| !charge.is_empty());
             let limit = || Instant::now() + engine.replica.config.request_timeout() / LAST_PEER_DIVISOR;
             self.deadline = self.computed.queued.iter().any(has_charge).then(limit);
