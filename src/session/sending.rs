@@ -1,13 +1,15 @@
 //! Sends the replies of a batch that the socket has not taken at once, with the large values that belong between their bytes.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::pin::pin;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv_base::memory::working::{Charge, STALL_TIME};
+use ringkv_base::memory::working::STALL_TIME;
 use ringkv_base::value::pieces::PIECE_BYTES;
-use ringkv_command::{KillToken, LargeContent, LargeValue, Pieces, Purpose, Server, Statistics};
+use ringkv_command::{KillToken, LargeContent, LargeValue, Pieces, Purpose, Server, Statistics, ValueHold};
 use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
@@ -29,19 +31,10 @@ impl Session {
         large: Vec<LargeValue>,
         killed: &KillToken,
     ) -> io::Result<()> {
-        let memory = Arc::clone(&self.server.clients.memory);
-        let mut value_charges = Vec::with_capacity(large.len());
-        let mut shared_bytes = 0;
-        for large in &large {
-            let parts: SmallVec<[&[u8]; 1]> = large.parts().collect();
-            shared_bytes += parts.iter().map(|part| part.len()).sum::<usize>();
-            value_charges.extend((!parts.is_empty()).then(|| memory.charge_value(&parts)));
-        }
-        let held_bytes = held_bytes(&large);
-        let _held_charge = self.server.replica.working_memory.charge_shared(held_bytes);
-        let _charge = self.client.account.charge(Purpose::Output, out.len(), shared_bytes + held_bytes);
+        let holds: VecDeque<_> = large.iter().map(|large| large.hold(&self.client)).collect();
+        let _charge = self.client.account.charge(Purpose::Output, out.len(), 0);
         if large.iter().any(|large| large.pieces().is_some()) {
-            return Box::pin(self.send_in_pieces(out, large, killed)).await;
+            return Box::pin(self.send_in_pieces(out, large, holds, killed)).await;
         }
         self.send_with_strings(out, taken, &large, killed).await
     }
@@ -66,30 +59,37 @@ impl Session {
     }
 
     /// Sends replies of which some are made piece by piece. Other clients are served between the pieces.
-    async fn send_in_pieces(&mut self, out: &[u8], mut large: Vec<LargeValue>, killed: &KillToken) -> io::Result<()> {
+    async fn send_in_pieces(
+        &mut self,
+        out: &[u8],
+        large: Vec<LargeValue>,
+        holds: VecDeque<Vec<ValueHold>>,
+        killed: &KillToken,
+    ) -> io::Result<()> {
         let server = Arc::clone(&self.server);
-        let mut limits = StreamLimits::new(&server, held_bytes(&large));
+        let unsent_bytes = large.iter().filter_map(LargeValue::pieces).map(Pieces::held_bytes).sum();
+        let mut limits = StreamLimits::new(&server, unsent_bytes, holds);
         // It gathers short replies, so that they do not take a system call each.
         let mut buffer = Vec::with_capacity(2 * PIECE_BYTES);
         let mut from = 0;
-        for position in 0..large.len() {
-            let at = large[position].at;
-            if large[position].pieces().is_none() || at - from > PIECE_BYTES {
-                let unsent = &large[position..];
-                limits.enforce(unsent, self.send_with_strings(&buffer, 0, &[], killed)).await?;
+        // Each value is freed as soon as it is sent.
+        for mut value in large {
+            let at = value.at;
+            if value.pieces().is_none() || at - from > PIECE_BYTES {
+                limits.enforce(self.send_with_strings(&buffer, 0, &[], killed)).await?;
                 buffer.clear();
-                limits.enforce(unsent, self.send_with_strings(&out[..at], from, &unsent[..1], killed)).await?;
+                limits.enforce(self.send_with_strings(&out[..at], from, slice::from_ref(&value), killed)).await?;
             } else {
                 buffer.extend_from_slice(&out[from..at]);
             }
             from = at;
-            while let LargeContent::Pieces(pieces) = &mut large[position].content
+            while let LargeContent::Pieces(pieces) = &mut value.content
                 && pieces.append(&server, &mut buffer).await?
             {
                 if buffer.len() < PIECE_BYTES {
                     continue;
                 }
-                limits.enforce(&large[position..], self.send_with_strings(&buffer, 0, &[], killed)).await?;
+                limits.enforce(self.send_with_strings(&buffer, 0, &[], killed)).await?;
                 limits.unsent_bytes = limits.unsent_bytes.saturating_sub(buffer.len());
                 buffer.clear();
                 if killed.is_killed() && !self.may_go_on() {
@@ -97,15 +97,11 @@ impl Session {
                 }
                 tokio::task::yield_now().await;
             }
+            limits.holds.pop_front();
         }
         self.send_with_strings(&buffer, 0, &[], killed).await?;
         self.send_with_strings(out, from, &[], killed).await
     }
-}
-
-/// About the size of the replies that are made from held values.
-fn held_bytes(large: &[LargeValue]) -> usize {
-    large.iter().filter_map(LargeValue::pieces).map(Pieces::held_bytes).sum()
 }
 
 /// The limits for a client that reads streamed replies. The socket knows of only one piece, so it cannot apply them.
@@ -115,29 +111,24 @@ struct StreamLimits<'a> {
     /// About the size of the pieces that are not sent. They count toward `client-output-buffer-limit`.
     unsent_bytes: usize,
     reader: SlowReader,
-    /// The memory of the values that only these replies keep.
-    old_values: Charge,
-    /// Since when that has not fitted into the working memory.
+    /// For each large value that is not sent yet, what it keeps.
+    holds: VecDeque<Vec<ValueHold>>,
+    /// Since when the old values among these have not fitted into the working memory.
     short_since: Option<Instant>,
 }
 
 impl<'a> StreamLimits<'a> {
-    fn new(server: &'a Server, unsent_bytes: usize) -> Self {
+    fn new(server: &'a Server, unsent_bytes: usize, holds: VecDeque<Vec<ValueHold>>) -> Self {
         let now = Instant::now();
-        let old_values = server.replica.working_memory.charge_buffer(0);
-        Self { server, checked_at: now, unsent_bytes, reader: SlowReader::new(now), old_values, short_since: None }
+        Self { server, checked_at: now, unsent_bytes, reader: SlowReader::new(now), holds, short_since: None }
     }
 
-    /// Waits for `sending`, unless the client exceeds a limit with these `unsent` replies.
-    async fn enforce(
-        &mut self,
-        unsent: &[LargeValue],
-        sending: impl Future<Output = io::Result<()>>,
-    ) -> io::Result<()> {
+    /// Waits for `sending`, unless the client exceeds a limit.
+    async fn enforce(&mut self, sending: impl Future<Output = io::Result<()>>) -> io::Result<()> {
         let mut sending = pin!(sending);
         loop {
             if self.checked_at.elapsed() >= CHECK_INTERVAL {
-                self.check(unsent)?;
+                self.check()?;
             }
             if let Ok(sent) = timeout_at(self.checked_at + CHECK_INTERVAL, &mut sending).await {
                 return sent;
@@ -145,12 +136,13 @@ impl<'a> StreamLimits<'a> {
         }
     }
 
-    fn check(&mut self, unsent: &[LargeValue]) -> io::Result<()> {
-        let pieces = unsent.iter().filter_map(LargeValue::pieces);
-        self.old_values.resize(pieces.map(|pieces| pieces.memory_beside_store(self.server)).sum());
+    fn check(&mut self) -> io::Result<()> {
+        let replica = &self.server.replica;
+        let count = |hold: &ValueHold| hold.count_old_memory(&replica.store, replica.wall.now());
+        let old_bytes: usize = self.holds.iter().flatten().map(count).sum();
         let now = Instant::now();
         self.checked_at = now;
-        let is_short = self.old_values.bytes() > PIECE_BYTES && self.server.node.memory.is_short();
+        let is_short = old_bytes > PIECE_BYTES && self.server.node.memory.is_short();
         self.short_since = is_short.then(|| self.short_since.unwrap_or(now));
         if self.short_since.is_some_and(|since| now - since >= STALL_TIME) {
             return Err(io::Error::new(ErrorKind::QuotaExceeded, OLD_VALUES_TOO_LARGE));

@@ -41,6 +41,7 @@ pub use admin::backup_state::is_restored;
 pub use admin::client::commands::printable;
 pub use admin::client::connection::{parse_protocol, write_pong};
 pub use admin::client::eviction::evict_clients;
+pub use admin::client::held_values::ValueHold;
 pub use admin::client::kill_token::KillToken;
 pub use admin::client::memory::{ClientCharge, Purpose};
 pub use admin::client::monitor::stop as stop_monitoring;

@@ -66,7 +66,7 @@ fn replies_requests_and_names_count() {
     let each = |start: &[&str]| names.iter().flat_map(|&name| command(&[start, &[name]].concat())).collect();
     let cases: [(&str, Vec<u8>); 6] = [
         ("a value", command(&["GET", "string"])),
-        ("a reply", command(&["LRANGE", "list", "0", "-1"])),
+        ("a reply", command(&["LINDEX", "list", "0"])),
         ("a blocked command", command(&[&["BLPOP"], &names[..], &["0"]].concat())),
         ("WATCH", each(&["WATCH"])),
         ("SUBSCRIBE", each(&["SUBSCRIBE"])),
@@ -180,9 +180,9 @@ fn with_unread_list() -> (Cluster, RawClient) {
 fn a_slow_reader_gets_the_value_of_its_moment_and_blocks_nobody() {
     let (cluster, mut reader) = with_unread_list();
     let node = cluster.node(0);
-    let shown = working_megabytes(node);
+    assert_eq!(working_megabytes(node), 0, "the store has the value");
     client_after(node, &[&["LSET", "list", "-1", "changed"], &["LTRIM", "list", "150", "-1"], &["DEL", "list"]]);
-    wait_until("the old value counts", || working_megabytes(node) >= shown + 25);
+    wait_until("the old value counts", || working_megabytes(node) >= 25);
     assert!(reader.reply() == Reply::Array(vec![Reply::bulk(&"x".repeat(100_000)); 300]));
     wait_until("it is freed", || working_megabytes(node) == 0);
 }
@@ -192,6 +192,44 @@ fn a_streamed_reply_counts_toward_the_output_limit() {
     let (cluster, mut reader) = with_unread_list();
     let node = cluster.node(0);
     set(node, "client-output-buffer-limit", "normal 5mb 0 0");
-    wait_until("the reader is closed", || working_megabytes(node) == 0);
+    wait_until("the reader is closed", || !node.client().ask(&["CLIENT", "LIST"]).text().contains("cmd=lrange"));
     assert!(reader.try_reply().is_err());
+}
+
+#[test]
+fn the_old_versions_that_slow_readers_share_count_once() {
+    let (cluster, first) = with_unread_list();
+    let node = cluster.node(0);
+    // Two readers have each version of the list, and the second version shares nearly all its memory with the first.
+    set(node, "maxmemory-clients", "70mb");
+    let Reply::Integer(usage) = node.client().ask(&["MEMORY", "USAGE", "list"]) else { panic!("the list is missing") };
+    let list_bytes = usize::try_from(usage).unwrap();
+    let mut readers = vec![first];
+    for command in [&["PING"][..], &["LSET", "list", "0", "changed"], &["PING"]] {
+        let mut reader = client_after(node, &[command]);
+        reader.send("LRANGE list 0 -1\r\n");
+        assert_eq!(reader.stream().peek(&mut [0]).unwrap(), 1);
+        readers.push(reader);
+    }
+    client_after(node, &[&["DEL", "list"]]);
+    wait_until("the old value counts", || working_megabytes(node) >= 25);
+    for mut reader in readers {
+        let working_bytes = figure(node, "used_memory_working");
+        // The leaf of the tree in which the versions differ counts for both.
+        assert!(working_bytes < list_bytes * 5 / 4, "{working_bytes} for a list of {list_bytes}");
+        assert!(matches!(reader.reply(), Reply::Array(elements) if elements.len() == 300));
+    }
+    assert_eq!(figure(node, "evicted_clients"), 0);
+    wait_until("it is freed", || working_megabytes(node) == 0);
+}
+
+#[test]
+fn readers_of_a_value_that_exceeds_the_limit_of_clients_are_closed_in_turn() {
+    let (cluster, _first) = with_unread_list();
+    let node = cluster.node(0);
+    let mut second = node.client();
+    second.send("LRANGE list 0 -1\r\n");
+    assert_eq!(second.stream().peek(&mut [0]).unwrap(), 1);
+    set(node, "maxmemory-clients", "5mb");
+    wait_until("both are closed", || figure(node, "evicted_clients") == 2);
 }

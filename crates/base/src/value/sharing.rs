@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Tree, ValueRef};
+use super::{Tree, Value, ValueRef};
 
 /// Whether both are the very same memory, which makes them equal.
 #[must_use]
@@ -13,6 +13,15 @@ pub fn are_same(one: ValueRef<'_>, other: ValueRef<'_>) -> bool {
         }
         (ValueRef::Tree(one), ValueRef::Tree(other)) => Arc::ptr_eq(one, other),
         _ => false,
+    }
+}
+
+/// Where a value is. While they exist, the values that [are the same](are_same) have one address, and others have not.
+#[must_use]
+pub fn address(value: &Value) -> usize {
+    match value {
+        Value::String(bytes) | Value::Flat(bytes) | Value::Packed(bytes) => bytes.as_ptr().addr(),
+        Value::Tree(trees) => Arc::as_ptr(trees).addr(),
     }
 }
 

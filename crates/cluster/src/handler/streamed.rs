@@ -13,7 +13,7 @@ use ringkv_base::value::Value;
 const PLACEHOLDER_PREFIX: &str = "streamed ";
 
 /// A value that a reply keeps until it is sent.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct HeldValue {
     /// The key that had it.
     pub key: Bytes,

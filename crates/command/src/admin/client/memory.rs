@@ -1,10 +1,9 @@
 //! The memory that a node holds for its clients. Whoever holds some for a client keeps a [`ClientCharge`] for as long.
 //!
-//! It counts in two sums. `maxmemory` limits what is allocated, so a message or a value that many clients wait for is working
-//! memory once. `maxmemory-clients` finds the clients to close, so there it counts for each of them, as in Redis.
+//! It counts in two sums. `maxmemory` limits what is allocated, so a message that many clients wait for is working memory
+//! once. `maxmemory-clients` finds the subscribers that lag, so there it counts for each of them, as in Redis. A large value counts
+//! once in both sums (`held_values.rs`).
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,6 +15,7 @@ use ringkv_cluster::replica::{Charge, WorkingMemory};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::held_values::HeldValues;
 use super::input_turns::InputTurns;
 
 /// About what the allocations of a message take beside its bytes.
@@ -26,7 +26,7 @@ const LIMIT_BYTES_MIN: usize = 128 << 10;
 /// The sum of the accounts of a node's clients, and its limit.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
-    working: WorkingMemory,
+    pub(super) working: WorkingMemory,
     total: AtomicUsize,
     /// `maxmemory-clients` in bytes; 0 is no limit.
     limit: AtomicUsize,
@@ -34,8 +34,8 @@ pub struct ClientMemory {
     pub input_turns: InputTurns,
     /// Notified when the total may exceed the limit, or the node may be crowded.
     pub(super) exceeded: Notify,
-    /// The large values that are being sent, by their addresses, and in how many replies each is.
-    values: Mutex<BTreeMap<usize, (Charge, usize)>>,
+    /// The large values that are being sent.
+    pub(super) held_values: Mutex<HeldValues>,
 }
 
 impl ClientMemory {
@@ -59,32 +59,6 @@ impl ClientMemory {
     pub(super) fn is_crowded(&self) -> bool {
         let total = self.total.load(Ordering::Relaxed);
         total > LIMIT_BYTES_MIN && total.min(self.working.bytes_with_shared()) > self.working.room().capacity / 2
-    }
-
-    /// Counts a value with these parts as working memory, until the last reply that has it is sent. The store may have
-    /// dropped it by then, or never have had it.
-    pub fn charge_value(&self, parts: &[&[u8]]) -> ValueCharge<'_> {
-        let address = parts.first().map_or(0, |part| part.as_ptr().addr());
-        let bytes = parts.iter().map(|part| part.len()).sum();
-        self.values.lock().entry(address).or_insert_with(|| (self.working.charge_shared(bytes), 0)).1 += 1;
-        ValueCharge { memory: self, address }
-    }
-}
-
-/// One reply's use of a large value.
-pub struct ValueCharge<'a> {
-    memory: &'a ClientMemory,
-    address: usize,
-}
-
-impl Drop for ValueCharge<'_> {
-    fn drop(&mut self) {
-        if let Entry::Occupied(mut value) = self.memory.values.lock().entry(self.address) {
-            value.get_mut().1 -= 1;
-            if value.get().1 == 0 {
-                value.remove();
-            }
-        }
     }
 }
 
@@ -110,14 +84,24 @@ pub struct Account {
 struct Usage {
     /// For each [`Purpose`].
     bytes: [usize; 3],
+    values: ValueBytes,
     is_exempt: bool,
     is_evicted: bool,
     changed_at: Option<Instant>,
 }
 
+/// The large values in the replies of a client, which other clients may wait for, too.
+#[derive(Debug, Default)]
+pub(super) struct ValueBytes {
+    /// What the client is sent of them.
+    pub(super) held: usize,
+    /// The part of `held` that counts for this client, and for no other.
+    pub(super) counted: usize,
+}
+
 impl Usage {
     fn counted(&self) -> usize {
-        if self.is_exempt || self.is_evicted { 0 } else { self.bytes.iter().sum() }
+        if self.is_exempt || self.is_evicted { 0 } else { self.bytes.iter().sum::<usize>() + self.values.counted }
     }
 }
 
@@ -136,7 +120,18 @@ impl Account {
 
     /// The bytes of its input, its arguments and its output.
     pub(crate) fn bytes(&self) -> [usize; 3] {
-        self.usage.lock().bytes
+        let usage = self.usage.lock();
+        let [input, arguments, output] = usage.bytes;
+        [input, arguments, output + usage.values.held]
+    }
+
+    /// The sums of the client's node.
+    pub(super) fn memory(&self) -> &ClientMemory {
+        &self.memory
+    }
+
+    pub(super) fn change_values(&self, change: impl FnOnce(&mut ValueBytes)) {
+        self.change(|usage| change(&mut usage.values));
     }
 
     /// What counts toward `maxmemory-clients`.

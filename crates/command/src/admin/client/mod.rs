@@ -6,6 +6,7 @@ pub(crate) mod control;
 mod delayed_invalidations;
 pub(crate) mod eviction;
 mod filter;
+pub(crate) mod held_values;
 mod input_turns;
 pub(crate) mod kill_token;
 pub(crate) mod memory;

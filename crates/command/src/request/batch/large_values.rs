@@ -2,12 +2,12 @@
 
 use std::io;
 
-use ringkv_base::ring::Slot;
+use ringkv_base::value::Value;
 use ringkv_base::value::pieces::PIECE_BYTES;
-use ringkv_base::value::{Value, sharing};
 use ringkv_cluster::handler::{HeldValue, StreamedReply};
-use ringkv_store::StoredRecord;
 
+use crate::admin::client::held_values::ValueHold;
+use crate::admin::client::registry::Client;
 use crate::server::Server;
 use crate::services::capture::RelayedValue;
 
@@ -41,6 +41,21 @@ impl LargeValue {
             LargeContent::Pieces(_) => None,
         };
         string.into_iter().flat_map(|string| string.parts(0..string.len()))
+    }
+
+    /// Makes the values that it keeps count for this client, until the results are dropped.
+    #[must_use]
+    pub fn hold(&self, client: &Client) -> Vec<ValueHold> {
+        let account = &client.account;
+        if let Some(first) = self.parts().next() {
+            return vec![ValueHold::of_string(account, first.as_ptr().addr(), self.parts().map(<[u8]>::len).sum())];
+        }
+        let Some(Pieces { source: Some(PieceSource::Streamed(reply)) }) = self.pieces() else { return Vec::new() };
+        let hold_whole = |held: &HeldValue| ValueHold::of_streamed(account, held, held.value.as_ref().byte_len());
+        match reply.values() {
+            [only] => vec![ValueHold::of_streamed(account, only, reply.bytes())],
+            several => several.iter().map(hold_whole).collect(),
+        }
     }
 
     /// The pieces, unless it is a string.
@@ -87,18 +102,5 @@ impl Pieces {
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         if let Some(PieceSource::Streamed(reply)) = &self.source { reply.bytes() } else { 0 }
-    }
-
-    /// The memory of the held values that the store does not have, because their keys have changed or are kept by other nodes.
-    #[must_use]
-    pub fn memory_beside_store(&self, server: &Server) -> usize {
-        let Some(PieceSource::Streamed(reply)) = &self.source else { return 0 };
-        let now = server.replica.wall.now();
-        let beside = |HeldValue { key, value }: &HeldValue| {
-            let record = server.replica.store.peek(Slot::of_key(key), key, now);
-            let stored = record.as_ref().filter(|record| record.unloaded().is_none()).and_then(StoredRecord::value);
-            stored.map_or(value.as_ref().memory_len(), |stored| sharing::memory_beside(value.as_ref(), stored))
-        };
-        reply.values().iter().map(beside).sum()
     }
 }
