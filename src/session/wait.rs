@@ -12,7 +12,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
 use ringkv_base::util::phases::{self, Phase, PhaseTimer};
-use ringkv_cluster::coordinator::{Cost, Outcomes, pass_throttle};
+use ringkv_cluster::coordinator::{Cost, Operation, Outcomes, pass_throttle};
 use ringkv_command::{
     BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, Statistics,
     WaitRequest,
@@ -53,6 +53,8 @@ impl Session {
         let messages =
             if batch.has_messages() { ringkv_command::messages_with_updates(server, batch, &updates) } else { 0 };
         let chain = if messages > 0 || is_tentative { std::mem::take(&mut updates) } else { Vec::new() };
+        let only_reads =
+            batch.has_queries() && updates.is_empty() && chain.is_empty() && operations.iter().all(Operation::is_read);
         let (strict_reads, pending) = match operations.first() {
             Some(first) if is_strict && first.is_read() => (Some(operations), None),
             Some(_) => (None, Some(coordinator.start_for(state.client_quorum(quorum), operations, now))),
@@ -63,7 +65,7 @@ impl Session {
         let has_only_updates = strict_reads.is_none() && pending.is_none() && !batch.has_queries();
         let operation_outcomes = async {
             if let Some(reads) = &strict_reads {
-                return ringkv_command::read_strictly(server, batch, quorum, reads, now).await;
+                return ringkv_command::read_strictly(server, batch, quorum, reads, only_reads, now).await;
             }
             let outcomes = match pending {
                 Some(pending) => pending.wait_with(speculative_retry).await,
@@ -80,7 +82,7 @@ impl Session {
             };
             let outcomes = batch.merge_own_reads(outcomes, retried);
             if batch.has_queries() {
-                Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
+                Box::pin(batch.answer_queries(server, quorum, &outcomes, only_reads)).await;
             }
             outcomes
         };

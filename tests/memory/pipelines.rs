@@ -80,3 +80,27 @@ async fn the_parts_of_searches_count_while_they_wait_for_other_searchers() {
     assert!(served.iter().all(|reply| reply.len() > 1_000_000), "a reply lacks rows");
     assert!((20..40).contains(&served.len()) && served.len() + refused.len() == 60, "{} were served", served.len());
 }
+
+#[tokio::test(start_paused = true)]
+async fn queries_whose_replies_do_not_fit_together_are_answered_in_turn() {
+    const ELEMENT_BYTES: usize = 1 << 20;
+    for read_quorum in [1, 2] {
+        let (_alone, cluster) = start(5, read_quorum).await;
+        let key = cluster.key_kept_by(&[1, 2, 3]);
+        let element = "v".repeat(ELEMENT_BYTES);
+        assert_eq!(ask(&cluster, &format!("RPUSH {key} {element} {element}")).await, ":2");
+        set_key_limit(&cluster, 4 << 20);
+        let (range, length) = (format!("LRANGE {key} 0 -1"), format!("LLEN {key}"));
+        let mut client = cluster.connect(0);
+        for pipeline in [vec![&range; 16], [&range, &length].repeat(16)] {
+            // After short replies, a batch has many queries.
+            client.pipeline(&[&length; 64]).await;
+            client.send(&pipeline);
+            for command in pipeline {
+                let reply = client.reply().await.unwrap();
+                let is_right = if *command == length { reply == ":2" } else { reply.len() > 2 * ELEMENT_BYTES };
+                assert!(is_right, "R = {read_quorum}, {command}: {reply:.200}");
+            }
+        }
+    }
+}

@@ -42,12 +42,13 @@ pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyK
     Flow::Next
 }
 
-/// Carries out the reads of a batch and its queries. Returns the outcomes of the reads.
+/// Carries out the reads of a batch and its queries. Returns the outcomes of the reads. A batch that `only_reads` has no updates.
 pub fn read_strictly<'a>(
     server: &'a Server,
     batch: &'a mut RequestBatch,
     quorum: Quorum,
     reads: &'a [Operation],
+    only_reads: bool,
     now: UnixMs,
 ) -> BoxedFuture<'a, Outcomes> {
     Box::pin(async move {
@@ -55,16 +56,20 @@ pub fn read_strictly<'a>(
         let mut reads = StrictReads::new(&server.coordinator, quorum, reads);
         let mut outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
         let has_queries = batch.has_queries();
+        let mut postponed = None;
         if has_queries {
-            Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
+            postponed = Box::pin(batch.answer_queries(server, quorum, &outcomes, only_reads)).await;
         }
         if wants_one_moment {
             let mut changed = Box::pin(reads.first_change(&outcomes)).await;
             if changed.is_some() && reads.are_many() && !has_queries {
                 (outcomes, changed) = Box::pin(reads.read_claimed()).await;
             }
-            let repeated = batch.take_repeated(changed);
-            if !repeated.is_empty() {
+            let repeated = batch.take_repeated(changed.into_iter().chain(postponed).min());
+            // The commands behind a postponed query must not show an earlier moment than it does.
+            if postponed.is_some() {
+                batch.postpone_as_updates(server, repeated);
+            } else if !repeated.is_empty() {
                 batch.add_query_replies(Box::pin(run_batch(server, repeated, true)).await);
             }
         }

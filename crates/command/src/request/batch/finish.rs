@@ -94,7 +94,7 @@ impl RequestBatch {
                 let (reply, end) = self.query_replies.pop_front().expect("the queries were answered");
                 writer.push_encoded(&reply);
                 if let Some(end) = end {
-                    writer.push_streamed(*end);
+                    writer.push_pieces(*end);
                 }
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;

@@ -6,6 +6,7 @@ use ringkv_base::value::Value;
 use ringkv_base::value::pieces::PIECE_BYTES;
 use ringkv_cluster::handler::{HeldValue, StreamedReply};
 
+use super::postponed::PostponedQuery;
 use crate::admin::client::held_values::ValueHold;
 use crate::admin::client::registry::Client;
 use crate::server::Server;
@@ -72,6 +73,8 @@ pub(crate) enum PieceSource {
     Streamed(StreamedReply),
     /// The node that has a value for a backup.
     Relayed(RelayedValue),
+    /// A query that has yet to be answered.
+    Postponed(PostponedQuery),
 }
 
 /// The pieces of a reply that are still to be sent.
@@ -91,6 +94,7 @@ impl Pieces {
             None => return Ok(false),
             Some(PieceSource::Streamed(reply)) => reply.append(out, out.len() + PIECE_BYTES),
             Some(PieceSource::Relayed(value)) => value.append(server, out).await?,
+            Some(PieceSource::Postponed(query)) => query.append(server, out).await,
         };
         if is_complete {
             self.source = None;

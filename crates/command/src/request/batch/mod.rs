@@ -14,6 +14,7 @@ pub(crate) mod long_command;
 pub(crate) mod messages;
 mod multi_key;
 mod order;
+mod postponed;
 mod queries;
 pub(crate) mod quorum_errors;
 pub(crate) mod read_window;
@@ -35,7 +36,7 @@ use ringkv_base::value::Value;
 use ringkv_cluster::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcomes, PendingPublish, Update, WrittenSlots,
 };
-use ringkv_cluster::handler::{StreamedReplies, StreamedReply};
+use ringkv_cluster::handler::StreamedReplies;
 use ringkv_cluster::node::membership::Hold;
 use ringkv_peer::UpdateResult;
 use ringkv_store::StoredRecord;
@@ -145,7 +146,7 @@ pub struct RequestBatch {
     pub cold: ColdWait,
     /// Queries whose keys are among the reads, and then their replies.
     pub(crate) queries: Vec<Update>,
-    pub(crate) query_replies: VecDeque<(EncodedReply, Option<Box<StreamedReply>>)>,
+    pub(crate) query_replies: VecDeque<(EncodedReply, Option<Box<PieceSource>>)>,
     /// The reads behind the first run of a strict batch, each with the position of its pending reply.
     repeatable: Vec<(usize, Update)>,
     pub(crate) joined: Option<Box<Joined>>,

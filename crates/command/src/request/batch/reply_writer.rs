@@ -7,7 +7,7 @@ use std::vec;
 use bytes::Bytes;
 use ringkv_base::codec::{reply, split_array};
 use ringkv_base::value::Value;
-use ringkv_cluster::handler::{StreamedReplies, StreamedReply};
+use ringkv_cluster::handler::StreamedReplies;
 use ringkv_store::LARGE_BYTES;
 
 use super::large_values::{LargeContent, LargeValue, PieceSource};
@@ -81,9 +81,9 @@ impl ReplyWriter {
         push_encoded(&mut self.out, &mut self.large, &reply.bytes);
     }
 
-    /// Appends the end of a reply that is encoded while it is sent.
-    pub(super) fn push_streamed(&mut self, end: StreamedReply) {
-        self.large.push(LargeValue::in_pieces(self.out.len(), PieceSource::Streamed(end)));
+    /// Appends the end of a reply that is made while it is sent.
+    pub(super) fn push_pieces(&mut self, end: PieceSource) {
+        self.large.push(LargeValue::in_pieces(self.out.len(), end));
     }
 
     /// Appends the reply to EXEC, whose elements may be placeholders for some of the `streamed` replies.
@@ -98,7 +98,7 @@ impl ReplyWriter {
             };
             let (beginning, end) = streamed.remove(number).expect("a run that ends keeps its streamed replies");
             self.out.extend_from_slice(&beginning);
-            self.push_streamed(end);
+            self.push_pieces(PieceSource::Streamed(end));
         }
     }
 

@@ -65,15 +65,16 @@ fn with_version(query: &Update, outcomes: &[Outcome]) -> Update {
 
 impl UpdateEngine {
     /// The results of queries, each of which comes with the outcomes of reading its keys.
-    pub async fn answer_queries(&self, quorum: Quorum, queries: Vec<(Update, &[Outcome])>) -> Vec<UpdateResult> {
-        self.answer_streaming(quorum, queries, None).await
+    pub async fn answer_queries(&self, quorum: Quorum, mut queries: Vec<(Update, &[Outcome])>) -> Vec<UpdateResult> {
+        self.answer_streaming(quorum, &mut queries, None).await
     }
 
     /// As [`Self::answer_queries`]. With `streamed`, that gets the ends of large replies, each with the position of its query.
+    /// The queries are left with the further keys that they have found.
     pub async fn answer_streaming(
         &self,
         quorum: Quorum,
-        queries: Vec<(Update, &[Outcome])>,
+        queries: &mut [(Update, &[Outcome])],
         mut streamed: Option<&mut Vec<(usize, StreamedReply)>>,
     ) -> Vec<UpdateResult> {
         let (mut results, mut left) = (Vec::with_capacity(queries.len()), Vec::new());
@@ -88,8 +89,8 @@ impl UpdateEngine {
             Ok(None) => UpdateResult::unchanged(Bytes::new()),
             Err(error) => failed(&error, Reason::Unavailable),
         };
-        for (mut query, outcomes) in queries {
-            let answer = self.answer_here(quorum, &mut query, outcomes, true, effort).await;
+        for &mut (ref mut query, outcomes) in queries {
+            let answer = self.answer_here(quorum, query, outcomes, true, effort).await;
             if matches!(answer, Ok(None)) {
                 left.push((results.len(), query, outcomes));
             }
@@ -107,9 +108,9 @@ impl UpdateEngine {
         }
         // There is no quorum for a round. Only a read of one replica may go on without: it could fetch a newer value than
         // a quorum has shown.
-        for (place, mut query, outcomes) in left.into_iter().filter(|_| quorum.read == 1) {
+        for (place, query, outcomes) in left.into_iter().filter(|_| quorum.read == 1) {
             query.keys.truncate(outcomes.len());
-            results[place] = result_of(place, self.answer_here(quorum, &mut query, outcomes, false, effort).await);
+            results[place] = result_of(place, self.answer_here(quorum, query, outcomes, false, effort).await);
         }
         results
     }
