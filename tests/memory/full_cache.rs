@@ -231,3 +231,65 @@ async fn a_start_after_renames_loads_one_copy_of_the_value_at_a_time() {
     assert_eq!(ask(&cluster, "LLEN third").await, format!(":{}", VALUE_BYTES / ELEMENT_BYTES));
     assert!(cost.peak < 2 * VALUE_BYTES, "{}", cost.peak);
 }
+
+/// Starts a cache that is full of strings, and returns how many these are.
+async fn cache_of_strings(
+    nodes: u16,
+    policy: &str,
+    string_bytes: usize,
+    limit: usize,
+) -> (MutexGuard<'static, ()>, Arc<TestCluster>, usize) {
+    let (alone, cluster) = start(nodes, 1).await;
+    ask(&cluster, &format!("CONFIG SET maxmemory-policy {policy}")).await;
+    let count = limit / string_bytes;
+    let value = "v".repeat(string_bytes);
+    for first in (0..count).step_by(200) {
+        let write = |number| encode(&["SET", &format!("old{number}"), &value, "EX", "99999"]);
+        assert_eq!(send(&cluster, &[(first..count.min(first + 200)).flat_map(write).collect()]).await, [""; 0]);
+        cluster.sleep_ms(1).await;
+    }
+    cluster.sleep_ms(1000).await;
+    set_key_limit(&cluster, figure(&cluster, "used_memory_dataset").await + MEGABYTE / 4);
+    cluster.sleep_ms(300).await;
+    (alone, cluster, count)
+}
+
+async fn key_count(cluster: &TestCluster) -> usize {
+    cluster.sleep_ms(1000).await;
+    ask(cluster, "DBSIZE").await[1..].parse().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_has_as_much_evicted_as_it_writes_and_nothing_if_it_is_refused() {
+    const STRING_BYTES: usize = 100_000;
+    let script =
+        "local value = string.rep('v', ARGV[2]) for n = 1, ARGV[1] do redis.call('SET', KEYS[1] .. n, value) end";
+    let writes =
+        |count: usize| [encode(&["EVAL", script, "1", "{new}", &count.to_string(), &STRING_BYTES.to_string()])];
+    for nodes in [1, 3] {
+        let (_alone, cluster, count) = cache_of_strings(nodes, "allkeys-lru", STRING_BYTES, 56 << 20).await;
+        let errors = send(&cluster, &writes(2 * count)).await;
+        assert!(matches!(&errors[..], [error] if error.starts_with("OOM")), "{nodes} nodes: {errors:?}");
+        assert_eq!(key_count(&cluster).await, count, "{nodes} nodes");
+        // That is more than the allowance and a quarter of the limit.
+        assert_eq!(send(&cluster, &writes(count * 3 / 5)).await, [""; 0], "{nodes} nodes");
+        let left = key_count(&cluster).await;
+        assert!((count * 9 / 10..count + 5).contains(&left), "{nodes} nodes: {left} of {count}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_value_has_about_its_size_evicted() {
+    const STRING_BYTES: usize = 4000;
+    const LIMIT: usize = 24 << 20;
+    const LARGE_BYTES: usize = 3 << 20;
+    for policy in ["allkeys-lru", "volatile-ttl"] {
+        let (_alone, cluster, _) = cache_of_strings(3, policy, STRING_BYTES, LIMIT).await;
+        for number in 0..4 {
+            assert_eq!(ask(&cluster, &format!("SET large{number} {}", "v".repeat(LARGE_BYTES))).await, "+OK");
+            cluster.sleep_ms(1000).await;
+            let unused = figure(&cluster, "maxmemory_dataset").await - figure(&cluster, "used_memory_dataset").await;
+            assert!(unused < LIMIT / 12, "{policy}, value {number}: {unused}");
+        }
+    }
+}

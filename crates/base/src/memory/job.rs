@@ -3,6 +3,9 @@
 //! Code at any depth calls [`reserve`] before it allocates much, and [`check_turn`] while it takes long. Neither waits. If one
 //! fails, the run has to end without effect. The job then waits without a thread and without memory, and runs again.
 //! So no job holds what another one waits for while it waits itself. Outside of a job, the calls succeed.
+//!
+//! A run that waited for each further part would have keys evicted for it step by step, and might be refused in the end. So in a
+//! cache, a run with many changes only [measures](measure) them, and the job waits once for the whole.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +70,8 @@ struct State {
     is_long: bool,
     /// Set once it has waited for memory: whether it has got that.
     has_got_room: Option<bool>,
+    /// Whether a run of the present request has measured its changes.
+    has_measured: bool,
     /// The permit of its thread, and when it has to change to the lane for long work, unless it is there.
     thread: Option<(Permit, Option<Instant>)>,
     run: Run,
@@ -80,6 +85,10 @@ struct Run {
     /// What the current command has built.
     built: usize,
     growth: usize,
+    /// Set if the run only measures its changes: what these would need so far.
+    measured: Option<Need>,
+    /// Whether it has measured them up to its end.
+    has_measured_all: bool,
     halt: Option<Halt>,
     lacks_long_lane: bool,
 }
@@ -89,7 +98,18 @@ impl Run {
         Need { bytes: self.bytes.into_iter().fold(0, usize::saturating_add), growth: self.growth }
     }
 
+    /// What the next run will need, if that keeps the changes which this one has only measured.
+    fn next_need(&self) -> Need {
+        let need = self.need();
+        let Some(changes) = self.measured else { return need };
+        let others = need.bytes - self.bytes[Use::Changes as usize];
+        Need { bytes: others.saturating_add(changes.bytes), growth: changes.growth }
+    }
+
     fn access(&self) -> Access {
+        if self.has_measured_all {
+            return Access::MeasuredWrite;
+        }
         let written = [self.growth, self.bytes[Use::Copies as usize], self.bytes[Use::Changes as usize]];
         if written == [0; 3] { Access::Read } else { Access::Write }
     }
@@ -105,8 +125,8 @@ impl Job {
             owner,
             reservation,
             is_long: false,
-
             has_got_room: None,
+            has_measured: false,
             thread: None,
             run: Run::default(),
         })))
@@ -126,7 +146,7 @@ impl Job {
             if state.run.lacks_long_lane {
                 return;
             }
-            (state.run.need(), state.run.access(), state.reservation.memory().empty_reservation())
+            (state.run.next_need(), state.run.access(), state.reservation.memory().empty_reservation())
         };
         let has_got_room = reservation.wait_with(need, access).await;
         phases::spent(Phase::Throttle);
@@ -190,7 +210,7 @@ impl State {
     /// How a run ends whose need does not fit now.
     fn halt_for_room(&self) -> Halt {
         let room = self.reservation.memory().room();
-        let may_wait = self.has_got_room != Some(false) && room.could_fit(self.run.need(), self.run.access());
+        let may_wait = self.has_got_room != Some(false) && room.could_fit(self.run.next_need(), self.run.access());
         if may_wait { Halt::Postponed } else { Halt::Refused }
     }
 }
@@ -241,6 +261,32 @@ pub fn reserve_growth(bytes: usize) -> Result<(), Halt> {
     })
 }
 
+/// Whether the run only measures its `changes`, which it then need not keep. It begins to when they take half of the
+/// working memory of a cache. Such a run is always repeated.
+///
+/// # Errors
+/// The changes would not fit even after eviction, or the run has already been halted.
+pub fn measure(changes: Need) -> Result<bool, Halt> {
+    let mut is_measuring = false;
+    step(|state| {
+        let room = state.reservation.memory().room();
+        let is_due = !state.has_measured && room.evicts && changes.growth > 0 && changes.bytes > room.capacity / 2;
+        is_measuring = is_due || state.run.measured.is_some();
+        if !is_measuring {
+            return Ok(());
+        }
+        state.has_measured = true;
+        state.run.measured = Some(changes);
+        if room.could_fit(state.run.next_need(), Access::MeasuredWrite) { Ok(()) } else { Err(Halt::Refused) }
+    })?;
+    Ok(is_measuring)
+}
+
+/// Ends a run that measures, because it would go on differently without the changes that it has not kept.
+pub fn stop_measuring() {
+    with_state(|state| state.run.halt = state.run.halt.or_else(|| Some(state.halt_for_room())));
+}
+
 /// Ends the run, because the keys may not grow by so many bytes beside the results that are [pending](super::growth).
 pub fn halt_for_growth(bytes: usize) {
     with_state(|state| {
@@ -279,7 +325,12 @@ pub fn begin_command() {
 /// Ends a run whose result has yet to be written, and gives back the rest of its memory. Returns why it has ended early, if it has.
 #[must_use]
 pub fn end_run() -> Option<Halt> {
-    with_state(|State { run, reservation, .. }| {
+    with_state(|state| {
+        if state.run.halt.is_none() && state.run.measured.is_some() {
+            state.run.has_measured_all = true;
+            state.run.halt = Some(state.halt_for_room());
+        }
+        let State { run, reservation, .. } = state;
         if run.halt.is_none() {
             run.bytes[Use::Script as usize] = 0;
             run.bytes[Use::Document as usize] = 0;
@@ -294,6 +345,7 @@ pub fn end_request() {
     with_state(|state| {
         state.reservation.resize(0);
         state.has_got_room = None;
+        state.has_measured = false;
     });
 }
 

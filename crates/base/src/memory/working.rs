@@ -53,6 +53,10 @@ pub struct Room {
     pub evicts: bool,
     /// How much eviction can add to the capacity and the growth for a write that waits.
     pub evictable: usize,
+    /// The most that eviction can add for a write whose whole growth is known, which may displace as much as it adds.
+    pub evictable_max: usize,
+    /// How far the keys are below their limit, if they are evicted there.
+    pub unused: usize,
     /// The most that one [table of clients](super::cache) may take.
     pub cache_bytes_max: usize,
     /// How many copies of a new value are made for other replicas and the log.
@@ -70,6 +74,8 @@ impl Room {
         declines_values: false,
         evicts: false,
         evictable: 0,
+        evictable_max: 0,
+        unused: 0,
         cache_bytes_max: CACHE_BYTES_MAX,
         copies: 0,
     };
@@ -85,7 +91,13 @@ impl Room {
 
     /// Whether a request would fit if it were alone.
     pub(super) fn could_fit(self, need: Need, access: Access) -> bool {
-        let evictable = if access == Access::Write { self.evictable } else { 0 };
+        let evictable = match access {
+            Access::Read => 0,
+            Access::Write => self.evictable,
+            Access::MeasuredWrite => {
+                need.growth.saturating_sub(self.unused).min(self.evictable_max).max(self.evictable)
+            }
+        };
         let later = Self { capacity: self.capacity.saturating_add(evictable), ..self };
         let growth = self.growth_soon.max(self.growth.saturating_add(evictable));
         need.bytes <= later.capacity_for(need.bytes) && need.growth <= growth
@@ -112,6 +124,8 @@ pub struct Need {
 pub(super) enum Access {
     Read,
     Write,
+    /// A write that has run to its end, so that it will not turn out to need more.
+    MeasuredWrite,
 }
 
 /// What a charge is for.
@@ -386,6 +400,7 @@ impl Charge {
         let first = if is_minor { None } else { Some(FirstWaiter::wait_in_queue(&memory).await) };
         let is_stuck = memory.0.gave_up_at.lock().is_some_and(|gave_up_at| gave_up_at.elapsed() < 10 * SHORT_PATIENCE);
         let mut deadline = if is_stuck { began + SHORT_PATIENCE } else { Instant::now() + PATIENCE };
+        let mut capacity_max = room.capacity;
         let fits = loop {
             let room = memory.room();
             let running = memory.of(Kind::Job);
@@ -398,11 +413,16 @@ impl Charge {
             if running > room.minor_bytes() || !may_add && memory.growth().is_pending() {
                 deadline = Instant::now() + PATIENCE;
             }
+            // To give up while keys are being evicted would have cost them for nothing.
+            if access == Access::MeasuredWrite && room.capacity > capacity_max {
+                capacity_max = room.capacity;
+                deadline = Instant::now() + PATIENCE;
+            }
             if !room.could_fit(need, access) || Instant::now() >= deadline.min(began + WAIT_MAX) {
                 break false;
             }
             if let Some(first) = &first
-                && access == Access::Write
+                && access != Access::Read
                 && room.evicts
             {
                 first.ask_for_eviction(room, need);

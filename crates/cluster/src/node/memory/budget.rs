@@ -14,6 +14,7 @@ const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
 const ALLOWANCE_DIVISOR: usize = 4;
 pub(super) const ALLOWANCE_BYTES_MIN: usize = 64 << 20;
 /// Working memory evicts keys up to this fraction of the limit. Otherwise one client's buffer could empty the cluster.
+/// A write may displace as much as it adds, until only this fraction is left.
 const DISPLACED_DIVISOR: usize = 4;
 /// For a write that waits, this fraction of the allowance is evicted in addition, since other clients go on writing.
 const SPARE_DIVISOR: usize = 16;
@@ -64,7 +65,9 @@ pub(super) struct Budget {
 impl Budget {
     /// What eviction keeps below the limit.
     pub(super) fn counted(self) -> usize {
-        self.stored + self.excess().max(self.awaited_room()).min(self.limit / DISPLACED_DIVISOR)
+        let displaced_max = self.limit / DISPLACED_DIVISOR;
+        let replaced_max = self.awaited.growth.min(self.limit - displaced_max).max(displaced_max);
+        self.stored + self.excess().min(displaced_max).max(self.awaited_room().min(replaced_max))
     }
 
     /// How far the keys have to be below the limit for the write that waits.
@@ -120,6 +123,8 @@ impl Budget {
             declines_values: false,
             evicts,
             evictable: if evicts { self.stored.saturating_sub(kept) } else { 0 },
+            evictable_max: if evicts { self.stored.saturating_sub(self.limit - kept) } else { 0 },
+            unused: self.limit.saturating_sub(self.stored),
             cache_bytes_max: cache_bytes_max(self.limit),
             copies: 0,
         }
@@ -172,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_write_that_waits_has_keys_evicted_until_it_fits_and_a_quarter_at_most() {
-        for (bytes, growth, evicted) in [(160, 80, 0), (200, 1, 50), (1, 130, 60), (250, 130, 100), (900, 900, 200)] {
+        for (bytes, growth, evicted) in [(160, 80, 0), (200, 1, 50), (1, 130, 60), (250, 130, 100), (900, 130, 200)] {
             let awaited = Need { bytes: bytes << 20, growth: growth << 20 };
             let full =
                 Budget { limit: 800 << 20, allowance: 160 << 20, stored: 800 << 20, coolable: 0, working: 0, awaited };
@@ -180,6 +185,16 @@ mod tests {
             let room = Budget { stored: (800 - evicted) << 20, ..full }.room(AtLimit::Evicts);
             assert_eq!(room.evictable >> 20, 200 - evicted, "{awaited:?}");
             assert_eq!(room.capacity >= awaited.bytes && room.growth >= awaited.growth, evicted < 200, "{awaited:?}");
+        }
+    }
+
+    #[test]
+    fn a_write_displaces_as_much_as_it_adds_and_leaves_a_quarter() {
+        for (bytes, growth, evicted) in [(500, 500, 430), (900, 300, 300), (900, 900, 600)] {
+            let awaited = Need { bytes: bytes << 20, growth: growth << 20 };
+            let full =
+                Budget { limit: 800 << 20, allowance: 160 << 20, stored: 800 << 20, coolable: 0, working: 0, awaited };
+            assert_eq!((full.counted() - full.limit) >> 20, evicted, "{awaited:?}");
         }
     }
 

@@ -63,6 +63,8 @@ impl Machine {
             cache_bytes_max: cache_bytes_max(self.limit),
             evicts: false,
             evictable: 0,
+            evictable_max: 0,
+            unused: 0,
             copies: 0,
         }
     }

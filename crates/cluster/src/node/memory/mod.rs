@@ -332,7 +332,7 @@ impl Memory {
     /// What requests may take at present.
     pub fn room(&self) -> Room {
         let room = match self.budget() {
-            Some(budget) => budget.room(self.at_limit()),
+            Some(budget) => self.room_within(budget),
             None => {
                 self.machine.lock().map_or(Room::UNLIMITED, |it| it.room(self.replica.working_memory.growth().recent()))
             }
@@ -341,6 +341,16 @@ impl Memory {
             return room;
         }
         Room { is_full: false, declines_values: room.is_full || room.growth == 0, ..room }
+    }
+
+    fn room_within(&self, budget: Budget) -> Room {
+        let room = budget.room(self.at_limit());
+        // Nothing tells how much the keys with an expiry take. All of them might go for a write that is refused in the end.
+        if room.evicts && !self.policy().covers_all_keys() {
+            Room { evictable_max: room.evictable, ..room }
+        } else {
+            room
+        }
     }
 
     /// Whether subscriptions may take so many bytes more. They may displace half of the keys at most.

@@ -251,6 +251,9 @@ impl<'a> TransactionContext<'a> {
         }
         self.produced_bytes += out.len() - reply_at;
         if self.may_block() {
+            if spec.flags.contains(Flags::READONLY) {
+                self.check_measured_read(&keys);
+            }
             self.reserve_changes();
         } else if self.produced_bytes > QUICK_BYTES_MAX {
             self.time_out();

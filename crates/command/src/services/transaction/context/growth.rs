@@ -12,17 +12,23 @@ use ringkv_store::{StoredRecord, key_memory};
 
 use super::working_copies::WorkingCopy;
 
+/// A run that only measures its changes drops them whenever they have added so much.
+const MEASURED_BYTES_MAX: usize = 2 << 20;
+
 /// The memory of the changed keys of one run.
 pub(super) struct Growth<'a> {
     memory: &'a Memory,
     /// Before the run, and now.
     before: usize,
     after: usize,
+    /// What the changes had added that the run has dropped, and how many keys it had when it last did so.
+    dropped: usize,
+    keys_at_drop: usize,
 }
 
 impl<'a> Growth<'a> {
     pub(super) fn new(memory: &'a Memory) -> Self {
-        Self { memory, before: 0, after: 0 }
+        Self { memory, before: 0, after: 0, dropped: 0, keys_at_drop: 0 }
     }
 
     /// Notes that a key has changed, and whether that was its first change.
@@ -44,9 +50,31 @@ impl<'a> Growth<'a> {
 
     /// What the changes so far need, in a transaction of so many keys. That is nothing if they add nothing.
     pub(super) fn need(&self, keys: usize) -> Need {
-        match self.after.saturating_sub(self.before) {
+        match self.kept() + self.dropped {
             0 => Need::default(),
             growth => Need { bytes: self.memory.transaction_bytes(keys) + growth, growth },
         }
+    }
+
+    /// Drops the changes of these keys if they are many, and goes on counting them. Returns the memory that the run still holds.
+    pub(super) fn drop_measured(&mut self, keys: &mut [WorkingCopy<'_>]) -> usize {
+        if self.kept() > MEASURED_BYTES_MAX {
+            *self = Self { dropped: self.dropped + self.kept(), keys_at_drop: keys.len(), ..Self::new(self.memory) };
+            for key in keys.iter_mut() {
+                key.change = None;
+                key.counted_bytes = 0;
+            }
+        }
+        self.after + 2 * size_of_val(keys)
+    }
+
+    /// Whether the run may have dropped a value of the key at this position.
+    pub(super) fn may_have_dropped(&self, position: usize, key: &WorkingCopy<'_>) -> bool {
+        position < self.keys_at_drop && key.has_new_value()
+    }
+
+    /// What the changes add that the run has kept.
+    fn kept(&self) -> usize {
+        self.after.saturating_sub(self.before)
     }
 }

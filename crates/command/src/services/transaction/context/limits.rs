@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringkv_base::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
 use ringkv_base::database::Database;
-use ringkv_base::memory::job::{self, Use};
+use ringkv_base::memory::job::{self, Halt, Use};
 use ringkv_base::memory::working::{Need, SMALL_BYTES, WorkingMemory};
 use ringkv_base::util::stopwatch::{Counted, Stopwatch};
 use ringkv_cluster::coordinator::RunScope;
@@ -36,12 +36,34 @@ impl<'a> TransactionContext<'a> {
         let fits = match self.memory() {
             _ if need.bytes <= SMALL_BYTES => return Need { bytes: 0, ..need },
             Some(memory) if !self.may_block() => memory.admit_quick_work(need),
-            _ => job::reserve(Use::Changes, need.bytes).and_then(|()| job::reserve_growth(need.growth)).is_ok(),
+            _ => self.reserve_in_job(&mut need).is_ok(),
         };
         if !fits {
             self.time_out();
         }
         need
+    }
+
+    /// Reserves what the run needs. One that only measures its changes needs less, and adds nothing.
+    fn reserve_in_job(&mut self, need: &mut Need) -> Result<(), Halt> {
+        if let Some(growth) = &mut self.growth
+            && job::measure(*need)?
+        {
+            let bytes =
+                growth.drop_measured(&mut self.keys.all) + MESSAGE_COPIES * self.published_bytes + self.listed_bytes;
+            *need = Need { bytes, growth: 0 };
+        }
+        job::reserve(Use::Changes, need.bytes)?;
+        job::reserve_growth(need.growth)
+    }
+
+    /// Stops a run that measures its changes if it has read one of these keys, whose value it may have dropped.
+    pub(super) fn check_measured_read(&mut self, keys: &[usize]) {
+        let Some(growth) = &self.growth else { return };
+        if keys.iter().any(|&key| growth.may_have_dropped(key, &self.keys[key])) {
+            job::stop_measuring();
+            self.time_out();
+        }
     }
 
     pub(super) fn may_block(&self) -> bool {
