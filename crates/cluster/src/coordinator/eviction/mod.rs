@@ -49,6 +49,8 @@ const STEP_FACTOR_MAX: usize = 32;
 /// Candidates among which keys are chosen to be deleted, and from which a horizon is estimated.
 const DELETE_SAMPLE: usize = 256;
 const HORIZON_SAMPLE: usize = 2048;
+/// A node deletes keys for an excess of up to this size as if it had no other replicas, which saves rounds.
+const UNSHARED_EXCESS_BYTES: usize = 128 << 10;
 
 /// In percent of the limit: how far deletes make room at most, and a horizon.
 const DELETE_TARGET: usize = 99;
@@ -227,8 +229,8 @@ impl Evictor {
                 return Attempt::Exhausted;
             }
             match goes_by_age {
-                true => choose_oldest(&mut sample, self.key_bytes_above(DELETE_TARGET)),
-                false => choose_victims(&mut sample, policy, self.key_bytes_above(DELETE_TARGET)),
+                true => choose_oldest(&mut sample, self.bytes_to_delete()),
+                false => choose_victims(&mut sample, policy, self.bytes_to_delete()),
             }
             let mean_bytes = sample.iter().map(|victim| victim.bytes).sum::<usize>() / sample.len().max(1);
             let deleted = match self.delete_locally(&sample) {
@@ -249,6 +251,14 @@ impl Evictor {
                 sleep(Duration::from_millis(1)).await;
             }
         }
+    }
+
+    /// How much one round of deletes is to free. All replicas of a large value exceed their limits at the same moment, and the
+    /// deletes of each free memory at the others. So each takes only its share of such an excess.
+    fn bytes_to_delete(&self) -> usize {
+        let replicas = usize::from(self.coordinator.replica.topology.quorum.replicas);
+        let shared = self.key_bytes_above(100).saturating_sub(UNSHARED_EXCESS_BYTES);
+        self.key_bytes_above(DELETE_TARGET).saturating_sub(shared - shared / replicas)
     }
 
     /// Writes the keys again that were read and that this node may delete soon for their age.
@@ -348,7 +358,12 @@ impl Evictor {
             _ => (Selection::WithTombstones, replica.store.tombstone_bytes()),
         };
         let mut sample = self.sample((selection, false), HORIZON_SAMPLE).await;
-        let total = replica.store.used_bytes() + replica.store.cold().bytes() + tombstone_bytes;
+        let mut total = replica.store.used_bytes() + replica.store.cold().bytes() + tombstone_bytes;
+        if sample.len() >= HORIZON_SAMPLE {
+            // A large value among the candidates would make the others seem to stand for fewer keys than they do, and too many would go.
+            let mean_bytes = sample.iter().map(|candidate| candidate.bytes).sum::<usize>() / sample.len();
+            total = total.max(mean_bytes.saturating_mul(replica.store.counts().live_keys));
+        }
         let mut horizon = |percent| choose_horizon(&mut sample, self.key_bytes_above(percent), total);
         horizon(percent).zip(horizon(KEEP_TARGET))
     }
