@@ -1,11 +1,13 @@
-//! Which commands read cold values, and whether they wait for these before they begin.
+//! Which commands read cold values, and whether they wait for these before they begin, and how much of them fits.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringkv::config::AppendFsync;
+
 use crate::commands::send;
 use crate::examples::{LIBRARY, SCRIPT, encode, examples, spec_of, words_of};
-use crate::support::cluster::TestCluster;
-use crate::{set_key_limit, start};
+use crate::support::cluster::{Setup, TestCluster};
+use crate::{ask, set_key_limit, start, start_with};
 
 /// The keys of the examples, with values that are long enough for deltas.
 const FILLING: [&str; 13] = [
@@ -75,4 +77,17 @@ async fn named_values_are_loaded_beforehand_and_only_if_they_are_needed() {
         cluster.indices().for_each(|node| cluster.crash(node));
     }
     assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pipeline_of_copies_stops_at_the_limit_of_cold_values() {
+    let with_disks =
+        |setup| Setup { disks: Some(AppendFsync::Always), maxmemory: 32 << 20, cold_bytes_max: 4 << 20, ..setup };
+    let (_alone, cluster) = start_with(3, 1, with_disks).await;
+    set_key_limit(&cluster, 4 << 20);
+    assert_eq!(ask(&cluster, &format!("SET source {}", "v".repeat(1 << 20))).await, "+OK");
+    let copies: Vec<_> = (0..40).map(|number| format!("COPY source copy{number}")).collect();
+    let replies = cluster.connect(0).pipeline(&copies).await;
+    let copied = replies.iter().filter(|reply| reply.as_deref() == Some(":1")).count();
+    assert!((6..=9).contains(&copied), "{replies:?}");
 }

@@ -9,7 +9,7 @@ use crate::allocator::measure;
 use crate::commands::send;
 use crate::examples::{answerable, definitions, encode, examples, fillings, scaled_words_of, stays_small, words_of};
 use crate::support::cluster::TestCluster;
-use crate::{ALLOWANCE, MARGIN, ask, figure, set_key_limit, start};
+use crate::{ALLOWANCE, MARGIN, ask, figure, key_count, set_key_limit, start};
 
 const MEGABYTE: usize = 1 << 20;
 /// The size of the large values. Twice that does not fit into the working memory.
@@ -254,11 +254,6 @@ async fn cache_of_strings(
     (alone, cluster, count)
 }
 
-async fn key_count(cluster: &TestCluster) -> usize {
-    cluster.sleep_ms(1000).await;
-    ask(cluster, "DBSIZE").await[1..].parse().unwrap()
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_script_has_as_much_evicted_as_it_writes_and_nothing_if_it_is_refused() {
     const STRING_BYTES: usize = 100_000;
@@ -274,7 +269,8 @@ async fn a_script_has_as_much_evicted_as_it_writes_and_nothing_if_it_is_refused(
         // That is more than the allowance and a quarter of the limit.
         assert_eq!(send(&cluster, &writes(count * 3 / 5)).await, [""; 0], "{nodes} nodes");
         let left = key_count(&cluster).await;
-        assert!((count * 9 / 10..count + 5).contains(&left), "{nodes} nodes: {left} of {count}");
+        // A horizon frees a twentieth of the limit beyond what is needed, and the write has working memory.
+        assert!((count * 17 / 20..count + 5).contains(&left), "{nodes} nodes: {left} of {count}");
     }
 }
 

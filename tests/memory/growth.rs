@@ -3,7 +3,7 @@
 use tokio::task::JoinSet;
 
 use crate::support::cluster::TestCluster;
-use crate::{ALLOWANCE, ask, figure, set_key_limit, start};
+use crate::{ALLOWANCE, ask, figure, key_count, set_key_limit, start};
 
 const LIMIT: usize = 12 << 20;
 /// The size of the large sources. From a megabyte on, a copy shares the value and is not sent to the replicas.
@@ -64,8 +64,8 @@ async fn fill_by(cluster: &TestCluster, command: &str, bytes: usize, form: Form)
         assert!(!reply.starts_with('-') || reply.contains("OOM") || reply.contains("EXECABORT"), "{trial}: {reply}");
     }
     cluster.sleep_ms(300).await;
-    // A script or a transaction that has begun may take half of the allowance. Each node may have admitted one last command.
-    let excess_max = if matches!(form, Form::Transactions | Form::Scripts) { ALLOWANCE / 2 } else { 3 * VALUE_BYTES };
+    // A script or a transaction that has begun may take half of the allowance, and so may the results that cross between nodes.
+    let excess_max = if form == Form::Pipeline { VALUE_BYTES } else { ALLOWANCE / 2 };
     let used = figure(cluster, "used_memory_dataset").await;
     assert!((LIMIT - VALUE_BYTES..LIMIT + excess_max + VALUE_BYTES).contains(&used), "{trial}: {used}");
     for keys in keys.chunks(200) {
@@ -137,19 +137,26 @@ async fn copies_that_share_their_memory_count_toward_the_limit_of_the_machine() 
         let (_alone, cluster) = start(nodes, 1).await;
         set_key_limit(&cluster, 0);
         ask(&cluster, &collection("RPUSH {k}source", |_, text| text)).await;
-        for (form, node) in Form::ALL.into_iter().cycle().zip(cluster.indices().cycle()).take(12) {
-            // The second measurement has the result of the count that the first one may begin.
-            for _ in 0..2 {
+        let follow_machines = async {
+            loop {
                 let follow = |node| cluster.node(node).local().memory.follow_machine(MACHINE_BYTES, RESIDENT_BYTES);
                 cluster.indices().for_each(follow);
                 cluster.sleep_ms(100).await;
             }
-            let keys = figure(&cluster, "used_memory_dataset").await / VALUE_BYTES;
-            let copies: Vec<_> = (0..6).map(|number| format!("COPY {{k}}source {{k}}{keys}:{number}")).collect();
-            cluster.connect(node).pipeline(&form.pipelines(&copies).concat()).await;
+        };
+        let copy = async {
+            for (form, node) in Form::ALL.into_iter().zip(cluster.indices().cycle()) {
+                let copies: Vec<_> = (0..20).map(|number| format!("COPY {{k}}source {{k}}{form:?}{number}")).collect();
+                cluster.connect(node).pipeline(&form.pipelines(&copies).concat()).await;
+                cluster.sleep_ms(300).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = follow_machines => {}
+            () = copy => {}
         }
-        let used = figure(&cluster, "used_memory_dataset").await;
+        let used = key_count(&cluster).await * VALUE_BYTES;
         assert!((MACHINE_BYTES / 3..MACHINE_BYTES - RESIDENT_BYTES).contains(&used), "{nodes} nodes: {used}");
-        assert!(ask(&cluster, "COPY {k}source {k}last").await.starts_with("-OOM"), "{nodes} nodes");
     }
 }

@@ -30,11 +30,20 @@ const MARGIN: usize = 2 * ALLOWANCE;
 
 /// Starts a cluster without a limit. The allocator counts for the whole process, so no other one starts while the guard exists.
 async fn start(nodes: u16, read_quorum: u16) -> (MutexGuard<'static, ()>, Arc<TestCluster>) {
+    start_with(nodes, read_quorum, std::convert::identity).await
+}
+
+/// As [`start`], with a setup that `adjust` has changed.
+async fn start_with(
+    nodes: u16,
+    read_quorum: u16,
+    adjust: impl FnOnce(Setup) -> Setup,
+) -> (MutexGuard<'static, ()>, Arc<TestCluster>) {
     static ALONE: Mutex<()> = Mutex::const_new(());
     let alone = ALONE.lock().await;
     let setup =
         Setup::new(nodes, (nodes.min(3), nodes.min(2), read_quorum)).with(|config| config.request_timeout_ms = 1000);
-    let cluster = setup.start().await;
+    let cluster = adjust(setup).start().await;
     cluster.indices().for_each(|node| cluster.node(node).local().memory.set_allowance_min(ALLOWANCE));
     set_key_limit(&cluster, usize::MAX / 4);
     (alone, cluster)
@@ -49,6 +58,12 @@ fn set_key_limit(cluster: &TestCluster, bytes: usize) {
 /// The reply to a command at the first node.
 async fn ask(cluster: &TestCluster, command: &str) -> String {
     cluster.connect(0).pipeline(&[command]).await.remove(0).unwrap()
+}
+
+/// The number of keys, once eviction has had its time.
+async fn key_count(cluster: &TestCluster) -> usize {
+    cluster.sleep_ms(1000).await;
+    ask(cluster, "DBSIZE").await[1..].parse().unwrap()
 }
 
 /// The largest value of a field of INFO at any node.
