@@ -1,11 +1,11 @@
 //! Fixed scenarios for the rules that give a request its turn after it has been failing for long.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ringkv::codec::Protocol;
 use ringkv::database::Database;
 use ringkv::mutation::Mutation;
-use ringkv::peer::{ClaimRequest, KeyEncoding, PeerRequest, ServerRequest, TransactionRequest, UpdateRequest};
+use ringkv::peer::{ClaimRequest, ClaimedKeys, PeerRequest, ServerRequest, TransactionRequest, UpdateRequest};
 use ringkv::version::Version;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,10 +41,10 @@ fn lock(cluster: &Arc<TestCluster>, key: &str, ballot: Version) -> AbortOnDropHa
     renew(cluster, PeerRequest::Transaction(TransactionRequest::Renew { ballot }))
 }
 
-/// A claim of all keys.
+/// A claim of the key `k`.
 fn claim(age: Version) -> PeerRequest<'static> {
-    let request =
-        ClaimRequest { age, serial: 1, keys: &[u8::MAX], encoding: KeyEncoding::Filter, unreached: Vec::new() };
+    static KEYS: LazyLock<ClaimedKeys> = LazyLock::new(|| ClaimedKeys::of(&mut [b"k".as_slice()].into_iter()));
+    let request = ClaimRequest { age, serial: 1, keys: &KEYS.parts()[0], unreached: Vec::new() };
     PeerRequest::Server(ServerRequest::Claim(request))
 }
 

@@ -99,7 +99,6 @@ pub(crate) use messages::reply::ReplyError;
 pub use messages::request::PeerRequest;
 pub use messages::scan::{PeerScanReply, PeerScanRequest, ScannedKey};
 pub use messages::server::LinkReport;
-pub use messages::server::claimed_keys::KeyEncoding;
 pub use messages::server::claimed_keys::{ClaimedKeys, KeyHash};
 pub use messages::server::{
     BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, RelayRequest,

@@ -10,7 +10,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::timeouts::{CLAIM_RENEWALS, RENEWALS_PER_TIMEOUT};
 use ringkv_base::util::task;
 use ringkv_base::version::{Hlc, Version};
-use ringkv_peer::{ClaimRequest, ClaimedKeys, Health, KeyEncoding, PeerReply, ServerRequest};
+use ringkv_peer::{ClaimRequest, ClaimedKeys, Health, PeerReply, ServerRequest};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -122,13 +122,10 @@ impl<C: Deref<Target = ConsistentHashingKvStore>> Drop for Claim<C> {
 /// Tells all nodes of a part of a claim. Returns the messages whose responses are worth waiting for.
 fn announce(coordinator: &ConsistentHashingKvStore, id: ClaimId, keys: &[u8]) -> FanOut {
     let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
-    // The end of a claim has no keys, and names no encoding.
-    let encoding = if keys.is_empty() { KeyEncoding::default() } else { KeyEncoding::Hashes };
-    note(coordinator, id, (encoding, keys), false);
+    note(coordinator, id, keys, false);
     let is_unreached = |&node: &NodeNumber| node != replica.number && peers.health(node) != Health::Alive;
     let unreached = replica.topology.numbers().filter(is_unreached).collect();
-    let message =
-        ServerRequest::Claim(ClaimRequest { age: id.age, serial: id.serial, keys, encoding, unreached }).into();
+    let message = ServerRequest::Claim(ClaimRequest { age: id.age, serial: id.serial, keys, unreached }).into();
     let is_awaited = |node: &NodeNumber| !is_unreached(node) && !replica.slow_nodes.contains(*node);
     let (awaited, others): (Vec<_>, Vec<_>) = coordinator.linked_nodes().partition(is_awaited);
     drop(FanOut::to_all(&**peers, others, &message));
@@ -141,26 +138,26 @@ fn renewal_interval(coordinator: &ConsistentHashingKvStore) -> Duration {
 
 /// Serves `RCLAIM` of the peer `from`.
 pub fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, request: &ClaimRequest<'_>) -> PeerReply {
-    let (replica, &ClaimRequest { age, serial, keys, encoding, ref unreached }) = (&coordinator.replica, request);
+    let (replica, &ClaimRequest { age, serial, keys, ref unreached }) = (&coordinator.replica, request);
     if !unreached.is_empty() && !is_on(Mutation::ClaimIsNotPassedOn) {
-        let message = ServerRequest::Claim(ClaimRequest { age, serial, keys, encoding, unreached: Vec::new() }).into();
+        let message = ServerRequest::Claim(ClaimRequest { age, serial, keys, unreached: Vec::new() }).into();
         let nodes = coordinator.linked_nodes().filter(|node| unreached.contains(node));
         // If it is lost, the next renewal brings it, or the claim expires.
         drop(FanOut::to_all(&*coordinator.peers, nodes, &message));
     }
     // If its age is too far ahead, the requests of this node count as older.
     let _ = replica.clock.observe(age.hlc(), replica.wall.now());
-    let noted = note(coordinator, ClaimId { age, serial }, (encoding, keys), from != age.node());
+    let noted = note(coordinator, ClaimId { age, serial }, keys, from != age.node());
     let has_earlier_writes = coordinator.stamp_lock.lock().oldest().is_some_and(|oldest| oldest <= noted);
     let clock = replica.next_id();
     if has_earlier_writes { PeerReply::Unstable(clock) } else { PeerReply::Integer(clock.hlc().0) }
 }
 
 /// Notes a claim here, or its end if it has no keys. Returns this node's clock at the time when it first arrived.
-fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, part: (KeyEncoding, &[u8]), is_passed_on: bool) -> Hlc {
+fn note(coordinator: &ConsistentHashingKvStore, id: ClaimId, part: &[u8], is_passed_on: bool) -> Hlc {
     let ConsistentHashingKvStore { replica, claims, .. } = coordinator;
     let expires_at = Instant::now() + renewal_interval(coordinator) * CLAIM_RENEWALS;
-    if part.1.is_empty() {
+    if part.is_empty() {
         claims.end(|table| table.end(id, is_passed_on.then_some(expires_at)));
         return Hlc::default();
     }

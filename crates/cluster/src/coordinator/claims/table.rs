@@ -4,7 +4,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::{Hlc, Version};
-use ringkv_peer::{ClaimedKeys, KeyEncoding, KeyHash};
+use ringkv_peer::{ClaimedKeys, KeyHash};
 use tokio::time::Instant;
 
 /// Each write looks at all claims, so further ones are ignored. They count from the first renewal that finds room.
@@ -35,13 +35,13 @@ impl ClaimTable {
     }
 
     /// Notes a part of a claim and renews that, unless it has ended. Returns what `clock` was when it first arrived.
-    pub(super) fn note(&mut self, id: ClaimId, part: (KeyEncoding, &[u8]), expires_at: Instant, clock: Hlc) -> Hlc {
+    pub(super) fn note(&mut self, id: ClaimId, part: &[u8], expires_at: Instant, clock: Hlc) -> Hlc {
         if self.0.get(&id).is_none() && self.0.len() < CLAIMS_MAX {
             self.0.insert(id, Entry { keys: Some(ClaimedKeys::default()), expires_at, noted: clock });
         }
         let Some(known) = self.0.get_mut(&id) else { return clock };
         if let Some(keys) = &mut known.keys {
-            keys.add(part.0, part.1);
+            keys.add(part);
             known.expires_at = expires_at;
         }
         known.noted
@@ -100,9 +100,9 @@ mod tests {
         ClaimId { age: Version::new(Hlc(time), NodeNumber(node), Incarnation::FIRST), serial: 0 }
     }
 
-    fn part(key: &str) -> (KeyEncoding, &'static [u8]) {
+    fn part(key: &str) -> &'static [u8] {
         let keys = ClaimedKeys::of(&mut [key.as_bytes()].into_iter());
-        (KeyEncoding::Hashes, keys.parts()[0].to_vec().leak())
+        keys.parts()[0].to_vec().leak()
     }
 
     fn waits(table: &ClaimTable, key: &str, age: Option<Version>) -> bool {

@@ -10,18 +10,6 @@ pub(super) const HASH_BYTES: usize = 8;
 const PART_KEYS_MAX: usize = 4096;
 /// Further parts are ignored. These hold more keys than a transaction can have.
 const PARTS_MAX: usize = 1024;
-/// The bits that a key sets in a Bloom filter.
-const FILTER_BITS_SET: u32 = 3;
-
-/// How the keys of a claim are encoded.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum KeyEncoding {
-    /// Ascending hashes, each with its highest byte first.
-    Hashes,
-    /// A Bloom filter, which also matches some other keys. Only a node of 0.5.0 makes one (`peer/release.rs`).
-    #[default]
-    Filter,
-}
 
 /// A key as claims see it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,20 +21,11 @@ impl KeyHash {
     pub fn of(key: &[u8]) -> Self {
         Self(xxh3_64(key))
     }
-
-    /// Its bits in a filter of so many bytes, each as the position of a byte and a mask.
-    fn bits(self, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
-        (0..FILTER_BITS_SET).map(move |number| {
-            let bit = self.0.rotate_left(21 * number) % (8 * bytes as u64);
-            (usize::try_from(bit / 8).expect("it is below a length"), 1 << (bit % 8))
-        })
-    }
 }
 
-/// The keys of a claim, as far as their parts have arrived. A filter is one part.
+/// The keys of a claim, as far as their parts have arrived.
 #[derive(Clone, Default)]
 pub struct ClaimedKeys {
-    encoding: KeyEncoding,
     /// In ascending order. None is empty, and none overlaps another.
     parts: Arc<Vec<Bytes>>,
 }
@@ -58,7 +37,7 @@ impl ClaimedKeys {
         hashes.sort_unstable();
         hashes.dedup();
         let encode = |part: &[KeyHash]| part.iter().flat_map(|hash| hash.0.to_be_bytes()).collect();
-        Self { encoding: KeyEncoding::Hashes, parts: Arc::new(hashes.chunks(PART_KEYS_MAX).map(encode).collect()) }
+        Self { parts: Arc::new(hashes.chunks(PART_KEYS_MAX).map(encode).collect()) }
     }
 
     /// The encoded parts, as they are sent to peers.
@@ -68,23 +47,18 @@ impl ClaimedKeys {
     }
 
     /// Adds a part, in place of those that it overlaps.
-    pub fn add(&mut self, encoding: KeyEncoding, part: &[u8]) {
-        let is_extended = encoding == KeyEncoding::Hashes && self.encoding == encoding;
-        self.encoding = encoding;
+    pub fn add(&mut self, part: &[u8]) {
         let parts = Arc::make_mut(&mut self.parts);
         let (first, last) = (hashes_in(part).first(), hashes_in(part).last());
-        parts.retain(|known| is_extended && (hashes_in(known).last() < first || hashes_in(known).first() > last));
+        parts.retain(|known| hashes_in(known).last() < first || hashes_in(known).first() > last);
         if !part.is_empty() && parts.len() < PARTS_MAX {
             parts.insert(parts.partition_point(|known| hashes_in(known).last() < first), Bytes::copy_from_slice(part));
         }
     }
 
-    /// Whether a key with this hash is claimed. False positives are possible, false negatives are not.
+    /// Whether a key with this hash is claimed.
     #[must_use]
     pub fn contains(&self, key: KeyHash) -> bool {
-        if self.encoding == KeyEncoding::Filter {
-            return self.parts.iter().any(|filter| key.bits(filter.len()).all(|(at, mask)| filter[at] & mask != 0));
-        }
         let hash = key.0.to_be_bytes();
         let part = self.parts.get(self.parts.partition_point(|part| hashes_in(part).last() < Some(&hash)));
         part.is_some_and(|part| hashes_in(part).binary_search(&hash).is_ok())
@@ -107,7 +81,7 @@ mod tests {
             let keys: Vec<_> = (0..count).map(|number| format!("item:{number}")).collect();
             let sent = ClaimedKeys::of(&mut keys.iter().map(String::as_bytes));
             for part in sent.parts().iter().rev().chain(&sent.parts()[..1]) {
-                received.add(KeyEncoding::Hashes, part);
+                received.add(part);
             }
             let has = |key: &String| received.contains(KeyHash::of(key.as_bytes()));
             assert!(keys.iter().all(has));
@@ -120,17 +94,5 @@ mod tests {
     fn the_bytes_of_a_key_are_those_that_other_nodes_expect() {
         let keys = ClaimedKeys::of(&mut [b"".as_slice()].into_iter());
         assert_eq!(keys.parts()[0][..], 0x2d06_8005_38d3_94c2_u64.to_be_bytes());
-    }
-
-    #[test]
-    fn a_filter_of_the_previous_release_is_understood() {
-        let mut filter_of_empty_key = [0; 128];
-        for (position, byte) in [(24, 4), (26, 1), (28, 8)] {
-            filter_of_empty_key[position] = byte;
-        }
-        let mut received = ClaimedKeys::default();
-        received.add(KeyEncoding::Filter, &filter_of_empty_key);
-        assert!(received.contains(KeyHash::of(b"")));
-        assert!(!received.contains(KeyHash::of(b"k")));
     }
 }

@@ -9,7 +9,6 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::{Hlc, Version};
 
 use super::*;
-use crate::KeyEncoding;
 use crate::messages::golden::{CLAIMS, LINKS, RELAYS, SERVER, SETTINGS, WAVES, bytes_of, lines};
 use crate::messages::golden_tests::{assert_golden_requests, version};
 use crate::{Health, PeerRequest};
@@ -57,14 +56,12 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
 #[test]
 fn claims_keep_their_golden_bytes() {
     let claim = |serial, keys: &'static [u8], unreached| {
-        let encoding = if keys.len() == 8 { KeyEncoding::Hashes } else { KeyEncoding::Filter };
-        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial, keys, encoding, unreached }))
+        PeerRequest::Server(ServerRequest::Claim(ClaimRequest { age: version(9), serial, keys, unreached }))
     };
     let requests = vec![
-        ("make", claim(0, b"\x00\xff", vec![NodeNumber(0), NodeNumber(3)])),
+        ("make", claim(0, b"12345678", vec![NodeNumber(0), NodeNumber(3)])),
         ("end", claim(0, b"", Vec::new())),
-        ("with-serial", claim(7, b"\x00\xff", vec![NodeNumber(3)])),
-        ("with-hashes", claim(0, b"12345678", Vec::new())),
+        ("with-serial", claim(7, b"12345678", vec![NodeNumber(3)])),
     ];
     assert_golden_requests(CLAIMS, "claim:", requests);
 }
@@ -200,6 +197,8 @@ fn errors_name_what_is_malformed() {
         ("RBLOCK PASS 1 2", "wrong arguments for 'RBLOCK'"),
         ("RBLOCK WAVE 1 2 k 0 wave 0 2", "'wave' is not a version"),
         ("RBLOCK DONE now 2 k", "'now' is not a time"),
+        ("RCLAIM 9-2-7 12345678", "wrong arguments for 'RCLAIM'"),
+        ("RCLAIM 9-2-7 123 HASHES", "wrong arguments for 'RCLAIM'"),
         ("RCLIENTS PAUSE", "wrong arguments for 'RCLIENTS'"),
         ("RCLIENTS UNBLOCK -1", "'-1' is not a client id"),
         ("RTRACK STATES k", "wrong arguments for 'RTRACK'"),
