@@ -159,7 +159,7 @@ mod tests {
         {
             let mut words = WordList::default();
             words.extend(line.split(' ').map(Into::into));
-            let watched = vec![WatchedKey::new("w".into(), Seen::Missing, None)];
+            let watched = vec![WatchedKey::new("w".into(), Seen::nothing(), None)];
             let steps = [3, words.words().count() - 4, 1].map(Step::command).into();
             assert_eq!(
                 describe(&Transaction { watched, steps, words, ..Transaction::default() }).0.concat(),

@@ -34,8 +34,6 @@ pub enum Seen {
     },
     /// A key without replicas had no value, and this stamp.
     Stamp(Version),
-    /// It had no value. Only a node of 0.5.0 says no more than that (`peer/release.rs`).
-    Missing,
 }
 
 impl Seen {

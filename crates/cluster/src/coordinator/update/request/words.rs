@@ -261,14 +261,12 @@ fn encode_seen(seen: Seen) -> Bytes {
         Seen::Value(version) => Bytes::copy_from_slice(&version.to_text()),
         Seen::Tombstone { version, time } => [ABSENT, &version.to_text(), &numbers([time.0])].join(&b' ').into(),
         Seen::Stamp(stamp) => [ABSENT, &stamp.to_text()].join(&b' ').into(),
-        Seen::Missing => ABSENT.into(),
     }
 }
 
 fn parse_seen(word: &[u8]) -> Option<Seen> {
     let mut parts = word.splitn(3, |&byte| byte == b' ');
     Some(match (parts.next()?, parts.next(), parts.next()) {
-        (ABSENT, None, _) => Seen::Missing,
         (ABSENT, Some(stamp), None) => Seen::Stamp(Version::parse(stamp)?),
         (ABSENT, Some(version), Some(time)) => {
             Seen::Tombstone { version: Version::parse(version)?, time: Hlc(parse_number(time)?) }

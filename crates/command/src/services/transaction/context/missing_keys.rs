@@ -8,7 +8,6 @@ pub(super) fn has_stayed_missing(watched: &WatchedKey, RunScope { replica, group
     let store = &replica.store;
     match watched.seen() {
         Seen::Value(_) => false,
-        Seen::Missing => true,
         _ if is_on(Mutation::WatchIgnoresTombstone) => true,
         Seen::Stamp(stamp) => {
             replica.topology.is_unreplicated()
