@@ -199,15 +199,6 @@ impl fmt::Display for Version {
     }
 }
 
-/// What the digest of a slot is made of. Only digests of one kind can be compared.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DigestKind {
-    /// The versions of the records with a value, as in protocol 5. Two writes of one transaction look alike.
-    Versions,
-    /// Also their keys and their slot.
-    Keyed,
-}
-
 /// One in each byte of a word.
 const EACH: u64 = 0x0101_0101_0101_0101;
 

@@ -19,6 +19,10 @@
 //!
 //! It refuses a handshake that lacks [`PROTOCOL`], [`SPEAKS`] or one of the [`FEATURES_OF_0_6`].
 //!
+//! It also sends some forms that this release reads, but never makes:
+//!
+//! * `RSUMS` without `KEYED`, for the flush markers of the reply (`peer/messages/request.rs`).
+//!
 //! # How a release extends the protocol between nodes
 //!
 //! 1. No message that the previous release sends changes its bytes: `tests/golden/` holds them.

@@ -104,7 +104,7 @@ impl Node {
             PeerRequest::RandomKey { random, nodes } => replica.random_key_for_peer(random, &nodes, now).encode(out),
             PeerRequest::Publish(message) => self.deliver(message).encode(out),
             PeerRequest::Subscriptions(query) => self.find_subscriptions(&query).encode(out),
-            PeerRequest::SlotDigests { slots, kind } => replica.slot_digests(&slots, kind, now).encode(out),
+            PeerRequest::SlotDigests(slots) => replica.slot_digests(&slots, now).encode(out),
             PeerRequest::SlotChanges(question) => replica.slot_changes(question, now).encode(out),
             PeerRequest::Clock if replica.syncing.count() > 0 => PeerReply::Syncing.encode(out),
             PeerRequest::Clock | PeerRequest::MaxPromise => PeerReply::Integer(replica.clock.last().0).encode(out),

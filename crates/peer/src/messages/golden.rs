@@ -29,7 +29,6 @@ pub(crate) const REMOVALS: &str = include_str!("../../../../tests/golden/removal
 pub(crate) const SETTLING: &str = include_str!("../../../../tests/golden/settling.txt");
 pub(crate) const DATABASE_FLUSHES: &str = include_str!("../../../../tests/golden/database-flushes.txt");
 pub(crate) const DATABASE_SCANS: &str = include_str!("../../../../tests/golden/database-scans.txt");
-pub(crate) const KEYED_DIGESTS: &str = include_str!("../../../../tests/golden/keyed-digests.txt");
 pub(crate) const CLUSTER_ID: &str = include_str!("../../../../tests/golden/cluster-id.txt");
 pub(crate) const HORIZONS: &str = include_str!("../../../../tests/golden/horizons.txt");
 pub(crate) const WATCHES: &str = include_str!("../../../../tests/golden/watches.txt");

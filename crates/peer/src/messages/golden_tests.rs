@@ -17,13 +17,13 @@ use ringkv_base::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::ClusterId;
 use ringkv_base::value::Kind;
-use ringkv_base::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
+use ringkv_base::version::{Base, Hlc, Incarnation, LogPosition, Version};
 
 use crate::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 
 use super::golden::{
-    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HANDSHAKE, HORIZONS, KEYED_DIGESTS,
-    MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SETTLING, WATCHES, bytes_of, lines,
+    CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DATABASE_SCANS, DISK, HANDSHAKE, HORIZONS, MEMBERSHIP,
+    ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, REMOVALS, SETTLING, WATCHES, bytes_of, lines,
 };
 use crate::testing::{decode_replies, decode_requests};
 use crate::values::{ValueOffer, ValueRequest, encode_offer};
@@ -111,7 +111,7 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("count", PeerRequest::Count { alive: nodes.clone() }),
         ("scan", PeerRequest::Scan(scan)),
         ("pick", PeerRequest::RandomKey { random: [1, u64::MAX], nodes }),
-        ("sums", PeerRequest::SlotDigests { slots: vec![slot(1), slot(16383)], kind: DigestKind::Versions }),
+        ("sums", PeerRequest::SlotDigests(vec![slot(1), slot(16383)])),
         ("clock", PeerRequest::Clock),
         ("clock-hold", PeerRequest::PausePromises),
         ("clock-promises", PeerRequest::MaxPromise),
@@ -429,17 +429,6 @@ fn requests_keep_their_bytes() {
             "request:",
             vec![("settle", PeerRequest::Transaction(TransactionRequest::Settle { keys: vec![b"a", b"b"] }))],
         ),
-        (
-            KEYED_DIGESTS,
-            "request:",
-            vec![(
-                "sums",
-                PeerRequest::SlotDigests {
-                    slots: [1, 16383].map(|slot| Slot::new(slot).unwrap()).into(),
-                    kind: DigestKind::Keyed,
-                },
-            )],
-        ),
     ];
     for (golden, kind, messages) in messages {
         assert_golden_requests(golden, kind, messages);
@@ -515,6 +504,14 @@ fn the_messages_about_large_values_keep_their_bytes() {
     };
     let read = |bytes: &[u8]| ValueOffer::from_frame(&decode_replies(bytes)[0]).expect("an offer").record.expires_at;
     assert_golden(PROTOCOL_6, "offer:", &offers, write, read);
+}
+
+#[test]
+fn the_previous_release_may_ask_for_digests_without_naming_their_kind() {
+    assert_eq!(
+        request_in(b"*2\r\n$5\r\nRSUMS\r\n$1\r\n0\r\n"),
+        format!("{:?}", PeerRequest::SlotDigests(vec![Slot::FIRST]))
+    );
 }
 
 #[test]

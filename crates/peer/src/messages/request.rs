@@ -11,7 +11,7 @@ use ringkv_base::pubsub::{Message, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_base::version::{DigestKind, Hlc, Version};
+use ringkv_base::version::{Hlc, Version};
 use smallvec::SmallVec;
 
 use super::value_request::ValueRequest;
@@ -144,14 +144,9 @@ pub enum PeerRequest<'a> {
         nodes: Vec<NodeNumber>,
     },
     /// WAIT compares the replicas' digests of some slots, of which the receiver must be a replica:
-    /// `RSUMS slot[,slot..] [KEYED]`.
-    SlotDigests {
-        /// The slots.
-        slots: Vec<Slot>,
-        /// The kind of the digests.
-        kind: DigestKind,
-    },
-    /// WAIT compares a busy slot key by key, from 0.6.0 on: `RSUMS SINCE question`, see `slot_changes.rs`.
+    /// `RSUMS slot[,slot..] KEYED`.
+    SlotDigests(Vec<Slot>),
+    /// WAIT compares a busy slot key by key: `RSUMS SINCE question`, see `slot_changes.rs`.
     SlotChanges(&'a [u8]),
     /// Reads the receiver's hybrid clock: `RCLOCK`.
     Clock,
@@ -292,7 +287,7 @@ impl<'a> PeerRequest<'a> {
             Self::UsesDatabases(marker) => encode_versioned(b"*3\r\n$6\r\nRCLOCK\r\n", b"DATABASES", *marker, out),
             Self::Scan(request) => request.encode(out),
             Self::RandomKey { random, nodes } => scan::encode_random_key(*random, nodes, out),
-            Self::SlotDigests { slots, kind } => scan::encode_slot_digests(slots, *kind, out),
+            Self::SlotDigests(slots) => scan::encode_slot_digests(slots, out),
             Self::SlotChanges(question) => encode_with_argument(b"*3\r\n$5\r\nRSUMS\r\n$5\r\nSINCE\r\n", question, out),
             Self::Clock => out.extend_from_slice(b"*1\r\n$6\r\nRCLOCK\r\n"),
             Self::PausePromises => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$4\r\nHOLD\r\n"),
@@ -391,8 +386,8 @@ impl<'a> PeerRequest<'a> {
             }
             (b"RSUBS", args) => publish::parse_query(args),
             (b"RSUMS", [b"SINCE", question]) => Ok(Self::SlotChanges(question)),
-            (b"RSUMS", [slots]) => scan::parse_slot_digests(slots, DigestKind::Versions),
-            (b"RSUMS", [slots, b"KEYED"]) => scan::parse_slot_digests(slots, DigestKind::Keyed),
+            // A node of 0.6.0 omits the word when it needs only the flush markers of the reply.
+            (b"RSUMS", [slots] | [slots, b"KEYED"]) => scan::parse_slot_digests(slots),
             _ => match UPDATE_NAMES.into_iter().find(|known| known.as_bytes() == name) {
                 Some(known) => UpdateRequest::parse(known, rest).map(Self::Update),
                 None => Self::parse_rare(name, rest),

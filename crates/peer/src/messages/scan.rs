@@ -8,7 +8,7 @@ use ringkv_base::codec::reply;
 use ringkv_base::database::Database;
 use ringkv_base::flush::MarkerSet;
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
-use ringkv_base::version::{DigestKind, VERSION_TEXT_BYTES, Version};
+use ringkv_base::version::{VERSION_TEXT_BYTES, Version};
 
 use super::request::{PeerRequest, parse_database};
 use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_slot, wrong_argument};
@@ -137,19 +137,17 @@ pub(super) fn parse_random_key<'a>(random: [&[u8]; 2], nodes: &[u8]) -> Result<P
     Ok(PeerRequest::RandomKey { random: [parse(random[0])?, parse(random[1])?], nodes: parse_nodes(nodes)? })
 }
 
-pub(super) fn encode_slot_digests(slots: &[Slot], kind: DigestKind, out: &mut Vec<u8>) {
+pub(super) fn encode_slot_digests(slots: &[Slot], out: &mut Vec<u8>) {
     let numbers: Vec<String> = slots.iter().map(|slot| slot.number().to_string()).collect();
-    reply::array(out, 2 + usize::from(kind == DigestKind::Keyed));
+    reply::array(out, 3);
     reply::bulk(out, b"RSUMS");
     reply::bulk(out, numbers.join(",").as_bytes());
-    if kind == DigestKind::Keyed {
-        reply::bulk(out, b"KEYED");
-    }
+    reply::bulk(out, b"KEYED");
 }
 
-pub(super) fn parse_slot_digests<'a>(slots: &[u8], kind: DigestKind) -> Result<PeerRequest<'a>, ParseError> {
+pub(super) fn parse_slot_digests<'a>(slots: &[u8]) -> Result<PeerRequest<'a>, ParseError> {
     let slots = slots.split(|&byte| byte == b',').map(parse_slot).collect::<Result<_, _>>()?;
-    Ok(PeerRequest::SlotDigests { slots, kind })
+    Ok(PeerRequest::SlotDigests(slots))
 }
 
 /// The list of nodes in the form that [`parse_nodes`] reads.
@@ -225,20 +223,19 @@ mod tests {
             reply in replies(),
             slots in prop::collection::vec(positions().prop_map(ScanPosition::slot), 1..9),
             random in any::<[u64; 2]>(),
-            kind in prop::sample::select(&[DigestKind::Versions, DigestKind::Keyed][..]),
         ) {
             let nodes = request.nodes.clone();
             let (mut encoded, mut encoded_reply) = (Vec::new(), Vec::new());
             PeerRequest::Scan(request.clone()).encode(&mut encoded);
             PeerReply::Scan(reply.clone()).encode(&mut encoded_reply);
 
-            PeerRequest::SlotDigests { slots: slots.clone(), kind }.encode(&mut encoded);
+            PeerRequest::SlotDigests(slots.clone()).encode(&mut encoded);
             PeerRequest::RandomKey { random, nodes: nodes.clone() }.encode(&mut encoded);
             let decoded = decode_requests(&encoded);
             let decoded: Vec<_> = decoded.iter().collect();
             let [scan_request, digest_request, random_key_request] = decoded.as_slice() else { panic!("three were encoded") };
             prop_assert_eq!(PeerRequest::parse(random_key_request), Ok(PeerRequest::RandomKey { random, nodes }));
-            prop_assert_eq!(PeerRequest::parse(digest_request), Ok(PeerRequest::SlotDigests { slots, kind }));
+            prop_assert_eq!(PeerRequest::parse(digest_request), Ok(PeerRequest::SlotDigests(slots)));
             prop_assert_eq!(PeerRequest::parse(scan_request), Ok(PeerRequest::Scan(request)));
             prop_assert_eq!(PeerReply::from_frame(decode_replies(&encoded_reply).remove(0)), Ok(PeerReply::Scan(reply)));
         }

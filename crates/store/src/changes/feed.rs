@@ -15,7 +15,6 @@ use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
-use ringkv_base::version::DigestKind;
 
 use crate::listing::digest::select_page;
 use crate::records::slot_table::SlotTable;
@@ -141,7 +140,7 @@ impl LocalKvStore {
             changed.is_followed[slot.as_usize()].store(true, Ordering::Relaxed);
             // A digest says nothing about tombstones, or about what a revert would bring back.
             let is_summed_up = table.pending.is_empty() && table.stats.live as usize == table.records.len();
-            let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.digest(slot, DigestKind::Keyed));
+            let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.digest(slot));
             if table.records.len() > 0 && !is_copied {
                 let (records, next) = select_page(&table, from);
                 for record in records {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
-use ringkv_base::version::{Base, DigestKind, Hlc, Version};
+use ringkv_base::version::{Base, Hlc, Version};
 
 use crate::LocalKvStore;
 use crate::changes::recent::state_of;
@@ -79,31 +79,31 @@ pub struct EarlierSlot {
 impl LocalKvStore {
     /// The digests of some slots at `now`.
     #[inline]
-    pub fn digests(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> impl Iterator<Item = SlotDigest> {
+    pub fn digests(&self, slots: &[Slot], now: UnixMs) -> impl Iterator<Item = SlotDigest> {
         let mut budget = slots.len() * EXPIRY_RECORDS_PER_DIGEST;
-        slots.iter().map(move |&slot| self.digest_within(&mut budget, slot, kind, now))
+        slots.iter().map(move |&slot| self.digest_within(&mut budget, slot, now))
     }
 
     /// The digest of a single slot at `now`.
     #[cfg(test)]
-    pub(crate) fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+    pub(crate) fn digest(&self, slot: Slot, now: UnixMs) -> SlotDigest {
         let mut budget = EXPIRY_RECORDS_PER_DIGEST;
-        self.digest_within(&mut budget, slot, kind, now)
+        self.digest_within(&mut budget, slot, now)
     }
 
     #[inline]
-    fn digest_within(&self, budget: &mut usize, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+    fn digest_within(&self, budget: &mut usize, slot: Slot, now: UnixMs) -> SlotDigest {
         match self.is_unused(slot) {
             true => SlotDigest { sum: 0, is_busy: false },
-            false => self.digest_of_used(budget, slot, kind, now),
+            false => self.digest_of_used(budget, slot, now),
         }
     }
 
-    fn digest_of_used(&self, budget: &mut usize, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+    fn digest_of_used(&self, budget: &mut usize, slot: Slot, now: UnixMs) -> SlotDigest {
         {
             let table = self.slots[slot.as_usize()].lock();
             if table.pending.is_empty() && !table.stats.may_have_expired(now) {
-                return SlotDigest { sum: table.digest(slot, kind), is_busy: false };
+                return SlotDigest { sum: table.digest(slot), is_busy: false };
             }
         }
         if !self.expiry_index.lets_requests_free() {
@@ -111,7 +111,7 @@ impl LocalKvStore {
         }
         self.change(slot, now, |table, context| {
             let unfinished = self.expire(table, ExpiryPass::new(now), budget, context);
-            SlotDigest { sum: table.digest(slot, kind), is_busy: unfinished.is_some() || !table.pending.is_empty() }
+            SlotDigest { sum: table.digest(slot), is_busy: unfinished.is_some() || !table.pending.is_empty() }
         })
     }
 
@@ -121,7 +121,7 @@ impl LocalKvStore {
     /// others have removed, and would not name their keys before its next sweep.
     pub fn earlier_slot(&self, slot: Slot, since: Option<u64>, keys: &[&[u8]], now: UnixMs) -> EarlierSlot {
         let mut budget = EXPIRY_RECORDS_PER_DIGEST;
-        self.digest_within(&mut budget, slot, DigestKind::Versions, now);
+        self.digest_within(&mut budget, slot, now);
         let table = self.slots[slot.as_usize()].lock();
         let (position, changes) = self.observers().recent_changes(slot, since);
         let present = |key: &[u8]| state_of(table.newest(self.hashed(key)));
@@ -204,14 +204,10 @@ impl LocalKvStore {
 }
 
 impl SlotTable {
-    /// The sum of the digest of this table, which is that of `slot`; 0 if no key has a value.
-    pub(crate) fn digest(&self, slot: Slot, kind: DigestKind) -> u64 {
-        match kind {
-            DigestKind::Versions => self.stats.digest,
-            DigestKind::Keyed => {
-                self.stats.digest.wrapping_add(self.records.live_keys().get().into()).wrapping_mul(weight(slot))
-            }
-        }
+    /// The sum of the digest of this table, which is that of `slot`; 0 if no key has a value. It covers the keys beside
+    /// their versions, because the writes of one transaction share a version.
+    pub(crate) fn digest(&self, slot: Slot) -> u64 {
+        self.stats.digest.wrapping_add(self.records.live_keys().get().into()).wrapping_mul(weight(slot))
     }
 }
 

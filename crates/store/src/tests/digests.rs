@@ -1,13 +1,12 @@
 //! What replicas compare.
 
 use ringkv_base::record::Record;
-use ringkv_base::version::DigestKind;
 
 use super::*;
 use crate::NewValue;
 
 fn digest(bench: &Bench, now: UnixMs) -> SlotDigest {
-    bench.store.digest(bench.slot, DigestKind::Keyed, now)
+    bench.store.digest(bench.slot, now)
 }
 
 #[test]
@@ -22,7 +21,7 @@ fn replicas_that_came_to_the_same_by_different_ways_have_equal_digests() {
     other.copy("a", "1", v(1));
     let (one, other) = (digest(&one, LATER), digest(&other, LATER));
     assert_eq!(one, other);
-    assert_ne!(one.sum, Bench::new().store.digest(Slot::FIRST, DigestKind::Keyed, LATER).sum);
+    assert_ne!(one.sum, Bench::new().store.digest(Slot::FIRST, LATER).sum);
 }
 
 #[test]

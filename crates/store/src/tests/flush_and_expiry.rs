@@ -3,7 +3,6 @@
 use ringkv_base::database::Database;
 use ringkv_base::flush::FlushMarker;
 use ringkv_base::record::Record;
-use ringkv_base::version::DigestKind;
 
 use super::*;
 use crate::NewValue;
@@ -214,7 +213,7 @@ fn what_has_expired_by_a_clock_that_was_ahead_comes_back_with_a_copy() {
         assert_eq!(copy(&bench, Some(b"v"), NOW), CopyResult::Newest, "{scenario}");
         assert_eq!(bench.get("k").as_deref(), Some("v"), "{scenario}");
         assert_eq!(bench.store.live_keys(bench.slot), 1, "{scenario}");
-        let sum = |bench: &Bench| bench.store.digest(bench.slot, DigestKind::Keyed, NOW).sum;
+        let sum = |bench: &Bench| bench.store.digest(bench.slot, NOW).sum;
         assert_eq!(sum(&bench), sum(&untouched), "{scenario}");
     }
 }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ringkv_base::version::DigestKind;
-
 use super::*;
 use crate::listing::keys_digest::KeysDigest;
 use crate::records::segments::position_of;
@@ -73,10 +71,10 @@ fn a_few_keys_expire_and_lose_their_tombstones_without_a_look_at_the_others() {
 #[test]
 fn keys_that_expire_together_go_in_small_steps() {
     let bench = filled(Bench::new(), Some(LATER));
-    assert!(bench.store.digest(bench.slot, DigestKind::Keyed, LATER).is_busy);
+    assert!(bench.store.digest(bench.slot, LATER).is_busy);
     assert!(bench.store.counts().tombstones < SEGMENT_MAX);
     assert!(sweep(&bench.store, LATER) < 100 + SEGMENT_MAX);
-    assert_eq!(bench.store.digest(bench.slot, DigestKind::Keyed, LATER), SlotDigest { sum: 0, is_busy: false });
+    assert_eq!(bench.store.digest(bench.slot, LATER), SlotDigest { sum: 0, is_busy: false });
     assert_eq!(collect_tombstones(&bench, after_minutes(1)).tombstones as u64, KEYS);
     assert!(!is_split(&bench));
 }
@@ -89,7 +87,7 @@ fn the_digests_of_many_slots_share_a_budget_for_expiry() {
         bench.slot = slot;
         (1..=50).for_each(|number| put(&bench, number, v(number), Some(LATER)));
     }
-    let busy = || bench.store.digests(&slots, DigestKind::Keyed, LATER).filter(|digest| digest.is_busy).count();
+    let busy = || bench.store.digests(&slots, LATER).filter(|digest| digest.is_busy).count();
     assert_eq!(busy(), 96);
     assert_eq!(bench.store.expired_keys(), 200);
     sweep(&bench.store, LATER);
@@ -101,7 +99,7 @@ fn many_requests_for_digests_free_few_keys_between_two_steps_of_the_sweep() {
     let bench = filled(Bench::new(), Some(LATER));
     for _ in 0..2 {
         let before = bench.store.expired_keys();
-        assert!((0..1000).all(|_| bench.store.digest(bench.slot, DigestKind::Keyed, LATER).is_busy));
+        assert!((0..1000).all(|_| bench.store.digest(bench.slot, LATER).is_busy));
         assert!((2000..2500).contains(&(bench.store.expired_keys() - before)));
         assert!(bench.store.sweep_expired(ExpiryCursor::FIRST, 100, LATER).is_some());
     }

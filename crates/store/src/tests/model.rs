@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use ringkv_base::record::Record;
-use ringkv_base::version::DigestKind;
 
 use super::*;
 use crate::NewValue;
@@ -278,8 +277,10 @@ impl StoreModel {
     fn compare(&self) {
         let live = (0..KEYS.len()).map(|key| self.newest(key)).filter(|&version| self.is_live(version));
         let sum = live.fold(0_u64, |sum, version| sum.wrapping_add(version.hash64()));
-        let digest = self.bench.store.digest(self.bench.slot, DigestKind::Versions, self.now);
-        assert_eq!(digest.sum, sum);
+        let digest = self.bench.store.digest(self.bench.slot, self.now);
+        let table = self.bench.store.slots[self.bench.slot.as_usize()].lock();
+        assert_eq!((table.stats.digest, table.digest(self.bench.slot)), (sum, digest.sum));
+        drop(table);
         let is_uncommitted = self.past.keys().any(|&version| self.is_held(version) && !self.is_committed(version));
         let is_aborted = self.past.values().any(|past| past.aborted_until.is_some_and(|until| self.now < until));
         assert!(digest.is_busy || !is_uncommitted && (!is_aborted || self.flush_marker > Version::default()));

@@ -1,7 +1,6 @@
 //! Tombstone GC, and what a slot remembers of it.
 
 use ringkv_base::record::Record;
-use ringkv_base::version::DigestKind;
 
 use super::*;
 use crate::NewValue;
@@ -67,7 +66,7 @@ fn a_tombstone_stamped_years_ahead_is_kept_no_longer() {
 fn the_grace_period_of_an_expired_record_begins_when_it_is_found_expired() {
     let bench = Bench::new();
     bench.store.copy(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"v")), Some(after(2_000))), now_v(1), NOW);
-    let _ = bench.store.digest(bench.slot, DigestKind::Keyed, after(2_500));
+    let _ = bench.store.digest(bench.slot, after(2_500));
     assert_eq!(bench.gc_until(after(GRACE_MS)).next, Some(after(2_500 + GRACE_MS)));
     assert_eq!(bench.gc_until(after(2_500 + GRACE_MS)).tombstones, 1);
 }

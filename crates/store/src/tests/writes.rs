@@ -1,7 +1,6 @@
 //! New writes and copies.
 
 use ringkv_base::record::Record;
-use ringkv_base::version::DigestKind;
 
 use super::*;
 
@@ -292,7 +291,7 @@ fn a_version_of_an_uninterned_writer_is_kept_as_any_other() {
         let (version, _) =
             alone.store.stamp_and_write(alone.slot, Record::new(b"k", Some(value.as_bytes()), None), NOW, write);
         assert_eq!((alone.newest("k"), alone.get("k")), (Some(version), Some(value)));
-        assert_eq!(alone.store.digest(alone.slot, DigestKind::Versions, NOW).sum, draw(hlc).hash64());
+        assert_eq!(alone.store.slots[alone.slot.as_usize()].lock().stats.digest, draw(hlc).hash64());
     }
 
     let bench = Bench::new();

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::sort;
 use ringkv_base::util::vec_map::VecMap;
-use ringkv_base::version::{Base, DigestKind, Incarnation, Version};
+use ringkv_base::version::{Base, Incarnation, Version};
 use ringkv_peer::{
     DigestState, KeyStates, PeerMessage, PeerReply, PeerRequest, PeerResponse, SlotAnswer, SlotQuestion,
 };
@@ -166,7 +166,7 @@ impl<'a> Holders<'a> {
             let kept: Vec<usize> = open.iter().copied().filter(|&index| self.keeps(node, index)).collect();
             let slots: Vec<Slot> = kept.iter().map(|&index| self.by_slot[index].0).collect();
             if node == replica.number {
-                let digests = |part| replica.slot_digests(part, DigestKind::Keyed, replica.wall.now());
+                let digests = |part| replica.slot_digests(part, replica.wall.now());
                 own = Some((node, slots.chunks(SLOTS_PER_REQUEST).map(digests).collect()));
             } else if !slots.is_empty() {
                 asked.send(&**peers, node, digest_request(&slots));
@@ -292,7 +292,7 @@ type ReplicaDigest = (Version, u64);
 fn digest_request(slots: &[Slot]) -> PeerMessage {
     let mut message = PeerMessage::default();
     for part in slots.chunks(SLOTS_PER_REQUEST) {
-        message.push(&PeerRequest::SlotDigests { slots: part.to_vec(), kind: DigestKind::Keyed });
+        message.push(&PeerRequest::SlotDigests(part.to_vec()));
     }
     message
 }

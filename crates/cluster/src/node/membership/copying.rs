@@ -9,7 +9,7 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::topology::{ClusterState, MemberState};
 use ringkv_base::util::rate_limiter::RateLimiter;
 use ringkv_base::util::vec_map::VecMap;
-use ringkv_base::version::{DigestKind, Incarnation, Version};
+use ringkv_base::version::{Incarnation, Version};
 use ringkv_peer::{Exchange, ListedRecord, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
 use ringkv_store::GcPolicy;
 use tokio::time::{Instant, sleep, timeout};
@@ -260,7 +260,7 @@ impl Copier<'_> {
         let unlisted = &source.slots[source.slots.len().saturating_sub(source.slots_left.unwrap_or(0))..];
         let pages = self.fetcher.pages_at_once();
         let first = &unlisted[..unlisted.len().min(DIGESTS_MAX * pages as usize)];
-        let digests = first.iter().map(|slot| slot.number()).zip(store.digests(first, DigestKind::Keyed, now));
+        let digests = first.iter().map(|slot| slot.number()).zip(store.digests(first, now));
         let digests = digests
             .filter(|(_, digest)| digest.sum != 0 && !digest.is_busy)
             .map(|(slot, digest)| (slot, digest.sum))
@@ -276,7 +276,7 @@ impl Copier<'_> {
         })
         .message();
         // Its reply has the flush markers.
-        message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST], kind: DigestKind::Versions });
+        message.push(&PeerRequest::SlotDigests(vec![Slot::FIRST]));
         self.peers.exchange(source.node, message)
     }
 

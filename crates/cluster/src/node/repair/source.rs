@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
-use ringkv_base::version::{DigestKind, Hlc, Incarnation};
+use ringkv_base::version::{Hlc, Incarnation};
 use ringkv_peer::{Digest, DigestState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest};
 
 use super::fetch::{FetchResult, Fetcher, Purpose};
@@ -46,12 +46,12 @@ impl Source {
     /// Returns the member's clock; `None` if it does not reply.
     async fn remove_equal_slots(&mut self, replica: &Replica, peers: &dyn NodeCommunicator) -> Option<Hlc> {
         let mut message = PeerMessage::new();
-        message.push(&PeerRequest::SlotDigests { slots: self.slots.clone(), kind: DigestKind::Keyed });
+        message.push(&PeerRequest::SlotDigests(self.slots.clone()));
         message.push(&PeerRequest::Clock);
         let mut replies = peers.exchange(self.node, message).await.replies;
         let PeerReply::Integer(clock) = replies.pop()? else { return None };
         let theirs = digests_in(replies.pop()?)?;
-        let ours = digests_in(replica.slot_digests(&self.slots, DigestKind::Keyed, replica.wall.now()))?;
+        let ours = digests_in(replica.slot_digests(&self.slots, replica.wall.now()))?;
         let is_equal =
             |(ours, theirs): (Digest, Digest)| ours.sum == theirs.sum && theirs.state != DigestState::Syncing;
         let mut pairs = ours.into_iter().zip(theirs);

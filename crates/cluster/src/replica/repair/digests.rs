@@ -2,7 +2,6 @@
 
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_base::version::DigestKind;
 use ringkv_peer::{Digest, DigestScope, DigestState, KeyStates, PeerReply, SlotAnswer, SlotQuestion};
 use ringkv_store::SlotDigest;
 
@@ -20,7 +19,7 @@ impl Replica {
 
     /// The digests of the slots that this node shares with `peer`.
     pub(crate) fn digests(&self, peer: NodeNumber, scope: DigestScope, now: UnixMs) -> Vec<Digest> {
-        let terms = |slots| self.digests_of(slots, DigestKind::Keyed, now);
+        let terms = |slots| self.digests_of(slots, now);
         let sum_of = |slots| terms(slots).fold(Digest::default(), Digest::plus);
         match scope {
             DigestScope::All => vec![sum_of(self.shared_with(peer))],
@@ -32,9 +31,9 @@ impl Replica {
     }
 
     /// The digests of these slots, which this node keeps.
-    pub(crate) fn slot_digests(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> PeerReply {
+    pub(crate) fn slot_digests(&self, slots: &[Slot], now: UnixMs) -> PeerReply {
         let flush_markers = self.store.flush_markers();
-        PeerReply::Digests { flush_markers, digests: self.digests_of(slots, kind, now).collect() }
+        PeerReply::Digests { flush_markers, digests: self.digests_of(slots, now).collect() }
     }
 
     /// Answers a [`SlotQuestion`]. The present records of its keys count as read, since WAIT relies on them.
@@ -58,10 +57,10 @@ impl Replica {
 
     /// The digest of each slot; one that is still syncing has none.
     #[inline]
-    fn digests_of(&self, slots: &[Slot], kind: DigestKind, now: UnixMs) -> impl Iterator<Item = Digest> {
+    fn digests_of(&self, slots: &[Slot], now: UnixMs) -> impl Iterator<Item = Digest> {
         // A slot is checked before its digest is read, since it may get its last record in between.
         let are_syncing = slots.iter().map(|&slot| self.syncing.contains(slot));
-        are_syncing.zip(self.store.digests(slots, kind, now)).map(|(is_syncing, SlotDigest { sum, is_busy })| {
+        are_syncing.zip(self.store.digests(slots, now)).map(|(is_syncing, SlotDigest { sum, is_busy })| {
             let state = if is_busy { DigestState::Unstable } else { DigestState::Stable };
             if is_syncing { Digest::SYNCING } else { Digest { sum, state } }
         })
