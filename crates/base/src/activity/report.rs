@@ -35,7 +35,7 @@ pub struct Report {
     pub since_pause_usec: Option<u64>,
     /// The end of its history.
     pub points: Vec<Point>,
-    /// The highest share of hits in a window of its history. A node of 0.4.0 does not report it.
+    /// The highest share of hits in a window of its history.
     pub(crate) best_hit_percent: Option<f64>,
     /// The measurements that show whether its processor, links or disk are slow.
     pub delays: Delays,
@@ -60,8 +60,7 @@ pub struct Figures {
     pub misses_per_second: f64,
     /// The rate at which keys are removed to free memory.
     pub evictions_per_second: f64,
-    /// The release before this one does not report it.
-    #[serde(default)]
+    /// The rate at which cold values are read from the disk.
     pub cold_reads_per_second: f64,
     /// The mean latency of commands; 0 if there were none.
     pub mean_usec: u64,
@@ -134,11 +133,9 @@ pub struct Tables {
     pub largest_clients: Vec<Connection>,
     /// Those that were closed for a limit of memory.
     pub(crate) closed_clients: Vec<Rate>,
-    /// Those whose requests were refused for lack of memory. A node of 0.4.0 does not report them.
-    #[serde(default)]
+    /// The clients whose requests were refused for lack of memory.
     pub(crate) refused_clients: Vec<Rate>,
     /// The most frequent errors, by code and command.
-    #[serde(default)]
     pub failed_requests: Vec<Failed>,
 }
 

@@ -111,8 +111,6 @@ pub struct NodeReport {
     pub separate_nodes: Vec<String>,
     /// The members that it refuses for their release.
     pub unsupported_nodes: Vec<String>,
-    /// Whether nodes of this release would refuse it for its own.
-    pub(crate) is_unsupported: bool,
     /// The other nodes by their ids.
     pub peers: VecMap<String, PeerView>,
 }
@@ -272,9 +270,6 @@ impl NodeReport {
                 .split_whitespace()
                 .map(sanitize)
                 .collect(),
-            is_unsupported: fields
-                .get("ringkv_version")
-                .is_some_and(|version| version.starts_with("0.1.") || version.starts_with("0.2.")),
             peers: peers(&fields),
         })
     }
@@ -364,12 +359,12 @@ impl PeerView {
     }
 }
 
-/// The address of a peer. Nodes of 0.1.0 report it in a single field.
+/// The address of a peer. It is empty if the line lacks its host or its port.
 fn address(about: &BTreeMap<&str, &str>) -> String {
     match (about.get("host").map(|host| sanitize(host)), about.get("port")) {
         (Some(host), Some(port)) if host.contains(':') => format!("[{host}]:{}", sanitize(port)),
         (Some(host), Some(port)) => format!("{host}:{}", sanitize(port)),
-        _ => about.get("address").map(|address| sanitize(address)).unwrap_or_default(),
+        _ => String::new(),
     }
 }
 
@@ -403,12 +398,10 @@ mod tests {
     use crate::health::sample::info;
 
     #[test]
-    fn a_peers_address_is_read_in_the_form_of_every_release() {
-        for (fields, expected) in [
-            ("address=10.0.0.1:7002", "10.0.0.1:7002"),
-            ("host=10.0.0.1,port=7002", "10.0.0.1:7002"),
-            ("host=%3A%3A1,port=7002", "[::1]:7002"),
-        ] {
+    fn a_peers_address_is_made_of_its_host_and_its_port() {
+        for (fields, expected) in
+            [("host=10.0.0.1,port=7002", "10.0.0.1:7002"), ("host=%3A%3A1,port=7002", "[::1]:7002")]
+        {
             let report = NodeReport::parse(&format!("node_id:a\npeer0:id=b,{fields},state=up\n")).unwrap();
             assert_eq!(report.peers["b"].address, expected);
         }

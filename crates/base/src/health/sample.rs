@@ -16,7 +16,7 @@ pub fn info(number: u16, peers: &[(u16, &str)]) -> String {
     );
     for (position, (peer, health)) in peers.iter().enumerate() {
         let line = format!(
-            "id=node-{peer},address=h:700{peer},state=up,health={health},link_age_ms=5,clock_offset_ms={peer}0"
+            "id=node-{peer},host=h,port=700{peer},state=up,health={health},link_age_ms=5,clock_offset_ms={peer}0"
         );
         let _ = write!(text, "peer{position}:{line}\r\n");
     }

@@ -264,7 +264,7 @@ fn a_node_whose_disk_has_failed_counts_for_reads_alone() {
 fn a_change_is_not_converged_and_shows_how_far_each_node_has_copied() {
     let mut replies = all(UP, UP, UP);
     replies[0].1.push_str("topology_changing:1\r\nsync_percent:100\r\ntopology_copied_percent:100\r\n");
-    // The second one is of a release that does not say how far it has come.
+    // The second one does not say how far it has come.
     replies[1].1.push_str("topology_changing:1\r\nsync_percent:0\r\nslots_owned:0\r\n");
     replies[2].1.push_str("topology_changing:1\r\nsync_percent:0\r\nslots_owned:0\r\ntopology_copied_percent:33\r\n");
     let Assessment { verdict, rows, .. } = assessed(&replies);

@@ -2,7 +2,7 @@
 
 use super::node_report::{Backups, NodeReport, NodeState, ReportedClock};
 use super::settings;
-use super::verdict::{Row, UNSUPPORTED_RELEASE, Verdict};
+use super::verdict::{Row, Verdict};
 
 /// By then a daily backup has run.
 pub const DAILY_BACKUP_SECONDS: u64 = 26 * 3600;
@@ -10,11 +10,9 @@ pub const DAILY_BACKUP_SECONDS: u64 = 26 * 3600;
 pub const NO_BACKUP: &str = "no scheduled backup has ever run; start `ringkv backup --keep 7 --every 10`, or send CAPTURE REPORT NONE if none is wanted";
 
 pub(super) fn of(reports: &[&NodeReport], rows: &[Row], backups: Option<Backups>, verdict: &Verdict) -> Vec<String> {
-    let unsupported = reports.iter().filter(|report| report.is_unsupported);
     let settings: Vec<_> = reports.iter().map(|report| (report.id.as_str(), &report.settings)).collect();
     let clocks = reports.iter().filter_map(|report| clock_warning(report));
     clocks
-        .chain(unsupported.map(|report| format!("{} {UNSUPPORTED_RELEASE}", report.id)))
         .chain(rows.iter().filter_map(|row| slow_warning(reports, row)))
         .chain(settings::warnings(&settings))
         .chain(expiry_warning(reports))

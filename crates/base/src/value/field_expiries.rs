@@ -30,7 +30,7 @@ pub struct FieldTimes {
 }
 
 impl TreeValue {
-    /// Whether it is a hash with a tree for the expiries of its fields, which may be empty. Earlier releases cannot store it.
+    /// Whether it is a hash with a tree for the expiries of its fields, which may be empty.
     #[must_use]
     #[inline]
     pub fn has_field_expiries(&self) -> bool {

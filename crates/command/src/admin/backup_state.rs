@@ -147,8 +147,7 @@ pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = 
     let was_reported = |key| table.changed_at(key).is_some();
     let is_missing = server.settings.dir.is_some() && !was_reported(STATUS) && !is_restoring(server);
     let if_locked = |value: Option<String>| if has(TOKEN) { value } else { None };
-    // A node of 0.5.0 notes no time with its lock.
-    let behind_since = time(TIME).or_else(|| time(BEHIND_SINCE)).or_else(|| table.changed_at(TOKEN));
+    let behind_since = time(TIME).or_else(|| time(BEHIND_SINCE));
     let fields = [
         ("backup_missing", flag(is_missing)),
         ("backup_state_kept", flag(was_reported(STATUS) || was_reported(RESTORE))),

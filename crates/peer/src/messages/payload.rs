@@ -27,7 +27,7 @@ pub enum Format {
     Delta,
     /// They are the [`Summary`] of a large value.
     Summary,
-    /// They are a [`Reference`] to the value of another key. A node of 0.5.0 does not know it.
+    /// They are a [`Reference`] to the value of another key.
     Reference,
 }
 

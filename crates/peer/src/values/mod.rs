@@ -32,8 +32,6 @@
 //!   no more than these.
 //! * Numbers belong to one connection and are never used twice, so nothing is left of a broken connection on either
 //!   node, and no number can mean another value.
-//! * A peer of a release without this feature receives and sends values inside their messages, on the same link.
-//!   Exchanges behind such a value get more time while it flows (`peer/transport/pipeline.rs`).
 
 mod blocked_message;
 mod incoming;

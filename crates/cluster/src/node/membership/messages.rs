@@ -62,14 +62,13 @@ pub(super) struct Status {
     /// Its hybrid clock.
     pub(super) clock: u64,
     /// The sum of its limits; 0 is no limit.
-    #[serde(default)]
     maxmemory: u64,
-    /// The part of that sum which is on its disk. A node of 0.5.0 does not report it, so all counts as memory.
+    /// The part of `maxmemory` that is on its disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     cold_bytes_max: Option<NonZeroU64>,
     #[serde(default, skip_serializing_if = "BytesByNode::is_empty")]
     pub(super) forecast: BytesByNode,
-    /// The part of that which cannot move to a disk. A node of 0.5.0 does not report it, so all is taken to move.
+    /// The part of `forecast` that cannot move to a disk.
     #[serde(default, skip_serializing_if = "BytesByNode::is_empty")]
     pub(super) unmovable: BytesByNode,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,7 +81,7 @@ pub(super) struct Status {
     /// While keys move to other hash tags: whether it has moved all of its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_moved: bool,
-    /// Meanwhile: how far it has come. A node of 0.5.0 reports neither this nor what follows.
+    /// While keys move to other hash tags: how far it has come.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) move_progress: Option<MoveProgress>,
     /// Whether it keeps data on its disk.

@@ -22,7 +22,7 @@ impl Limits {
         Self { maxmemory: settings.maxmemory, cold_bytes_max: settings.cold_bytes_max }
     }
 
-    /// Their sum, or 0 if there is no limit. It is all that a node of 0.5.0 reports, and all that it takes in CLUSTER JOIN.
+    /// How many bytes the node can keep in memory and on its disk together, or 0 if there is no limit.
     #[must_use]
     pub fn sum(self) -> u64 {
         if self.maxmemory == 0 { 0 } else { self.maxmemory.saturating_add(self.cold_bytes_max) }

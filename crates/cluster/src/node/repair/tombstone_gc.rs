@@ -56,8 +56,7 @@ pub(in crate::node) fn in_flight_ms(config: &ClusterConfig) -> u64 {
 }
 
 /// How long a tombstone is kept in any case, in milliseconds: as long as a write may wait for its replies, then be kept
-/// as a hint, and then be in flight. The drift is a margin. Nodes of 0.5.0 add it too, so all replicas keep a
-/// tombstone equally long.
+/// as a hint, and then be in flight. The drift is a margin.
 pub(in crate::node) fn grace_ms(config: &ClusterConfig) -> u64 {
     config.hint_ttl_ms + 2 * in_flight_ms(config) + config.max_clock_drift_ms
 }

@@ -45,7 +45,7 @@ impl CommandRules {
     /// Allows or forbids what `name`, in lower case, stands for.
     pub(super) fn apply(&mut self, allow: bool, name: &[u8], source: RuleSource) -> Result<(), RuleError> {
         if let Some(category) = name.strip_prefix(b"@") {
-            // Such a rule is not kept, since nodes of earlier releases would refuse it.
+            // Such a rule allows and forbids nothing, so it is not kept.
             if MISSING_CATEGORIES.iter().any(|missing| missing.as_bytes() == category) {
                 return Ok(());
             }

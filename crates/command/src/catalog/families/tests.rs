@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group, KeySearch};
 use crate::catalog::table;
 
-/// The reply of 0.5.0 to COMMAND LIST.
+/// The reply of 0.6.0 to COMMAND LIST.
 const PREVIOUS_RELEASE: &str = include_str!("previous_release.txt");
 
 /// The files and folders of `crates/command/src` that hold handlers and what they share.
@@ -55,7 +55,7 @@ fn every_write_names_its_events() {
 #[test]
 fn the_previous_release_can_carry_out_every_update() {
     assert_none(
-        "a node of 0.5.0 cannot carry it out; refuse it until `Replica::all_have`, and exempt it here",
+        "a node of 0.6.0 cannot carry it out; refuse it until `Replica::all_have`, and exempt it here",
         |spec| {
             let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
             has_function(spec) && !spec.is_internal() && !is_known

@@ -93,9 +93,9 @@ pub(super) enum Task {
     Cursor(u64, Option<usize>, bool),
     /// Its part is these statistics of all shards, with the best score among its own.
     BestScore(Search, Statistics),
-    /// As `Reduce`, but if the rows may take more than so many bytes, the part only lists their documents. 0.5.0 does not know it.
+    /// As `Reduce`, but if the rows may take more than so many bytes, the part only lists their documents.
     ReduceOrList(Search, usize),
-    /// As `Reduce`, for the documents with these keys. 0.5.0 does not know it.
+    /// As `Reduce`, for the documents with these keys.
     Load(Search, Vec<Bytes>),
 }
 

@@ -1,4 +1,4 @@
-//! The requests by which a third node asks a node that the sender cannot reach, from 0.6.0 on.
+//! The requests by which a third node asks a node that the sender cannot reach.
 //!
 //! A link is a queue, so the third node must not wait before it replies. It sends the answer as a request of its own.
 

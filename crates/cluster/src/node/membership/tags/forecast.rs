@@ -47,7 +47,7 @@ pub(in crate::node::membership) struct MoveForecast {
     pub(super) largest_value: u64,
     /// How many bytes each node would get.
     pub(super) gains: BTreeMap<NodeNumber, u64>,
-    /// The part of these that cannot move to a disk. A node of 0.5.0 does not report it.
+    /// The part of `gains` that cannot move to a disk.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) unmovable_gains: BTreeMap<NodeNumber, u64>,
     /// How long it has taken to look at these slots.

@@ -25,7 +25,7 @@ impl Proposer<'_> {
     }
 }
 
-/// A node that catches up moves nothing, and one of 0.5.0 does not say how far it has come.
+/// Whether a node still works on an earlier pass. One that catches up moves nothing.
 fn is_before(status: &Status, pass: usize) -> bool {
     status.stage != Stage::Syncing && status.move_progress.is_some_and(|progress| progress.passes < pass)
 }
