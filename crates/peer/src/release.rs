@@ -22,6 +22,7 @@
 //! It also sends some forms that this release reads, but never makes:
 //!
 //! * `RSUMS` without `KEYED`, for the flush markers of the reply (`peer/messages/request.rs`).
+//! * Ids of captures that begin with `untagged-` (`command/services/capture/naming.rs`).
 //!
 //! # How a release extends the protocol between nodes
 //!

@@ -96,8 +96,9 @@ fn parse(context: &Context<'_>) -> Option<((Version, Naming), Action, Option<Cur
     };
     let replica = &context.server.replica;
     let id = match action {
-        Action::Snapshot(_) | Action::Follow => (replica.next_id(), Naming::WithoutTags),
-        Action::Moment(_) | Action::Chain => (replica.next_id(), Naming::AsStored),
+        Action::Snapshot(_) | Action::Follow | Action::Moment(_) | Action::Chain => {
+            (replica.next_id(), Naming::AsStored)
+        }
         Action::Page(_) | Action::Changes(_) | Action::Read(_) | Action::Close => Naming::parse_id(args.first()?)?,
     };
     (chain.is_none() || matches!(action, Action::Page(_) | Action::Read(_))).then_some((id, action, chain))
@@ -112,8 +113,7 @@ async fn run(
     batch: &mut RequestBatch,
 ) -> Result<(), CaptureError> {
     let out = &mut batch.out;
-    let tagging = &cluster.topology.tagging;
-    let id = naming.id_text(cluster.id, tagging);
+    let id = cluster.id.to_text();
     match action {
         Action::Snapshot(pause_max) => {
             let Moment { libraries, pause, nodes, .. } = moment::begin(cluster, pause_max).await?;
@@ -163,7 +163,7 @@ async fn run(
         }
         Action::Read(mut keys) => {
             for key in &mut keys {
-                naming.resolve(key, tagging);
+                naming.resolve(key, &cluster.topology.tagging.rules);
             }
             let entries = values::read(cluster, &keys, chain.as_mut()).await?;
             begin_with_cursor(chain, out);

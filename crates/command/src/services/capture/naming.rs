@@ -1,14 +1,12 @@
 //! The form in which a client gets the keys of a capture.
 //!
-//! The tools of 0.3.0 and 0.4.0 know the prefix of a database, but would take that of a hash tag for a part of the name. They
-//! begin their captures as later tools do, so SNAPSHOT and FOLLOW show no tags to anybody.
-//!
-//! The next request may go to another node, so the id of the capture says this. A node of 0.5.0 refuses such an id, where it would
-//! otherwise report a key without its tag as deleted.
+//! A capture shows its keys as they are stored. But a node of 0.6.0 begins SNAPSHOT and FOLLOW so that they show no
+//! prefix of a hash tag, and notes that in their id. The next request may come here, and the client must not get one
+//! key in two forms.
 
 use bytes::Bytes;
 use ringkv_base::database::{Database, name_of};
-use ringkv_base::hash_tags::Tagging;
+use ringkv_base::hash_tags::HashTags;
 use ringkv_base::version::Version;
 
 /// Begins the id of a capture whose keys are shown without their tags.
@@ -21,12 +19,7 @@ pub(super) enum Naming {
 }
 
 impl Naming {
-    /// The id for the client. A change of the rules ends a capture, so one that begins without tags meets none.
-    pub(super) fn id_text(self, id: Version, tagging: &Tagging) -> Vec<u8> {
-        let mark = if self == Self::WithoutTags && tagging.is_used() { WITHOUT_TAGS } else { &[] };
-        [mark, &id.to_text()].concat()
-    }
-
+    /// The id in a request, and the form of the keys of that capture.
     pub(super) fn parse_id(text: &[u8]) -> Option<(Version, Self)> {
         match text.strip_prefix(WITHOUT_TAGS) {
             Some(id) => Some((Version::parse(id)?, Self::WithoutTags)),
@@ -43,9 +36,31 @@ impl Naming {
     }
 
     /// Replaces a key from the client by the stored one.
-    pub(super) fn resolve(self, key: &mut Bytes, tagging: &Tagging) {
+    pub(super) fn resolve(self, key: &mut Bytes, rules: &HashTags) {
         if self == Self::WithoutTags {
-            tagging.rules.place(key);
+            rules.place(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_capture_of_the_previous_release_hides_the_prefix_of_a_hash_tag() {
+        let rules: HashTags = "mail=mail:".parse().unwrap();
+        let database = Database::new(3).unwrap();
+        let stored = rules.key_of(database, b"mail:a");
+        let untagged = database.qualify(b"mail:a");
+        assert_ne!(stored, untagged);
+        for (prefix, expected) in [("", &stored), ("untagged-", &untagged)] {
+            let (id, naming) = Naming::parse_id(format!("{prefix}{}", Version::default()).as_bytes()).unwrap();
+            assert_eq!(id, Version::default());
+            let mut key = naming.show(&stored);
+            assert_eq!(key, expected);
+            naming.resolve(&mut key, &rules);
+            assert_eq!(key, stored);
         }
     }
 }
