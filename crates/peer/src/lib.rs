@@ -46,7 +46,7 @@
 //!
 //! * Every exchange ends within the times above, and says whether its requests may have reached the peer.
 //! * A reply is never taken for that of another request.
-//! * The bytes of a released message never change. `tests/golden` has them all.
+//! * The bytes of a message never change while a supported release sends it. `tests/golden` has them all.
 
 mod exchange;
 mod greeting;

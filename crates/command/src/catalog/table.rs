@@ -300,7 +300,19 @@ mod tests {
 
     #[test]
     fn every_request_between_nodes_is_a_command_with_that_many_arguments() {
-        let files = [golden::PROTOCOL_5, golden::PROTOCOL_6, golden::PUBSUB].map(golden::lines);
+        let files = [
+            golden::FLUSHES,
+            golden::FORWARDED,
+            golden::HANDSHAKE,
+            golden::LISTINGS,
+            golden::PUBSUB,
+            golden::READS,
+            golden::TRANSACTIONS,
+            golden::UPDATES,
+            golden::VALUES,
+            golden::WRITES,
+        ]
+        .map(golden::lines);
         let is_request = |name: &str| !["reply:", "welcome:", "offer:"].iter().any(|kind| name.starts_with(kind));
         for (name, line) in files.iter().flatten().filter(|(name, _)| is_request(name)) {
             let (mut bytes, mut requests) = (BytesMut::from(&golden::bytes_of(line)[..]), Requests::default());

@@ -135,6 +135,6 @@ mod tests {
     #[test]
     fn a_move_keeps_its_golden_bytes() {
         let words = words_of(&"mail=k".parse().unwrap(), [&"k".into()].into_iter());
-        assert_eq!(words, forwarded_words("copytag"));
+        assert_eq!(words, forwarded_words("tags:copy"));
     }
 }

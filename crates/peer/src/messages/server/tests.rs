@@ -9,7 +9,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::{Hlc, Version};
 
 use super::*;
-use crate::messages::golden::{CLAIMS, LINKS, RELAYS, SERVER, SETTINGS, WAVES, bytes_of, lines};
+use crate::messages::golden::{BLOCKING, CLAIMS, LINKS, SERVER, bytes_of, lines};
 use crate::messages::golden_tests::{assert_golden_requests, version};
 use crate::{Health, PeerRequest};
 
@@ -27,14 +27,15 @@ fn parse(line: &str) -> Result<PeerRequest<'_>, ParseError> {
 #[test]
 fn requests_about_wait_queues_keep_their_golden_bytes() {
     let entry = QueueEntry { began: 17, client: 5, key: KEY };
-    let requests = vec![
+    let requests = [
         ("wait", WaitQueueRequest::Wait(entry, vec![b"BLPOP", KEY, b"0"])),
         ("renew", WaitQueueRequest::Renew(vec![entry, QueueEntry { began: 18, client: 6, key: b"l" }])),
         ("done", WaitQueueRequest::Done(entry)),
         ("wake", WaitQueueRequest::Wake(entry)),
         ("lost", WaitQueueRequest::Lost(entry)),
     ];
-    assert_golden("block:", ServerRequest::WaitQueue, requests);
+    let requests = requests.map(|(name, request)| (name, PeerRequest::Server(ServerRequest::WaitQueue(request))));
+    assert_golden_requests(BLOCKING, "block:", requests.into());
 }
 
 #[test]
@@ -50,7 +51,7 @@ fn requests_about_waves_and_blocked_keys_keep_their_golden_bytes() {
         ("served", WaitQueueRequest::Served(8, Version::default())),
     ];
     let requests = requests.map(|(name, request)| (name, PeerRequest::Server(ServerRequest::WaitQueue(request))));
-    assert_golden_requests(WAVES, "waves:", requests.into());
+    assert_golden_requests(BLOCKING, "waves:", requests.into());
 }
 
 #[test]
@@ -147,8 +148,8 @@ fn tables_and_reports_keep_their_golden_bytes() {
 
 #[test]
 fn the_settings_keep_their_golden_bytes() {
-    assert_golden("settings:", ServerRequest::Settings, vec![("empty", b"{}".as_slice())]);
-    assert_golden_requests(SETTINGS, "settings:", vec![("get", PeerRequest::Server(ServerRequest::GetSettings))]);
+    let requests = vec![("empty", ServerRequest::Settings(b"{}")), ("get", ServerRequest::GetSettings)];
+    assert_golden("settings:", std::convert::identity, requests);
 }
 
 #[test]
@@ -185,7 +186,7 @@ fn relayed_questions_keep_their_golden_bytes() {
         ("answer", RelayRequest::Answer { id, reply: b":1\r\n" }),
     ];
     let requests = requests.map(|(name, request)| (name, PeerRequest::Server(ServerRequest::Relayed(request))));
-    assert_golden_requests(RELAYS, "request:", requests.into());
+    assert_golden_requests(LINKS, "relayed:", requests.into());
 }
 
 #[test]
