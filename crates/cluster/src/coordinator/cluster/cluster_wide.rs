@@ -191,7 +191,7 @@ impl ConsistentHashingKvStore {
             return Err(QuorumError::TooFewForWrite { reachable, needed });
         }
         let (version, _) = WatermarkGuard::with_new_version(self);
-        // The marker of a database would end the way back to a release that knows none.
+        // The marker of all keys also frees older hints and abort markers, which that of a database leaves behind.
         if database == Some(Database::DEFAULT) && !self.uses_databases(version, &others).await {
             database = None;
         }
