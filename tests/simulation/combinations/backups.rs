@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkv::cli::command_to_restore_rules;
 use ringkv::codec::{count_of, is_error, reply, split_array, strings_of};
-use ringkv::database::name_of;
+use ringkv::database::{Database, name_of};
 use ringkv::hash_tags::HashTags;
 use ringkv::rdb::Payload;
 use ringkv::value::Hash;
@@ -89,7 +89,9 @@ async fn read_pages(site: &Site, node: usize, id: &str) -> Result<BTreeMap<Strin
     let mut position = 0;
     loop {
         let page = call(site, node, &format!("CAPTURE PAGE {id} {position}")).await?;
-        for [key, payload] in strings_of(&page).as_chunks().0.iter().filter(|[_, payload]| !payload.is_empty()) {
+        // The site knows only the writes of database 0, so the keys of the listings are neither judged nor restored.
+        let is_wanted = |[key, payload]: &&[Bytes; 2]| !payload.is_empty() && Database::of(key) == Database::DEFAULT;
+        for [key, payload] in strings_of(&page).as_chunks().0.iter().filter(is_wanted) {
             assert!(payloads.insert(text(name_of(key)), payload.clone()).is_none(), "a backup has {key:?} twice");
         }
         position = count_of(split_array(&page).unwrap()[0]).unwrap();

@@ -23,6 +23,11 @@ pub(super) enum Excuse {
     NodeIsCutOff(usize),
     /// A link, a clock or another node is in trouble, but the quorums are up.
     Trouble,
+    /// Messages between running nodes are lost or held. A replica may learn of a write only afterwards, and tell its
+    /// clients then.
+    LinkIsCut,
+    /// The disk of this node hangs, and invalidations wait for it if replies do.
+    DiskHangs(usize),
     /// A node is in trouble that the quorums need.
     NoQuorum,
     /// The members or the settings on which they agree change.
@@ -55,6 +60,8 @@ pub(super) enum Grievance {
     /// The text of an error, or `None` if the connection was closed.
     Error(Option<String>),
     Wait(Duration),
+    /// A tracking client has held a replaced value for so long.
+    LateInvalidation(Duration),
     /// It was served although the cluster was locked.
     ServedDespiteLock,
 }
@@ -64,11 +71,16 @@ impl Grievance {
         (wait > WAIT_MAX).then_some(Self::Wait(wait))
     }
 
+    pub(super) fn of_invalidation(wait: Duration) -> Option<Self> {
+        (wait > WAIT_MAX).then_some(Self::LateInvalidation(wait))
+    }
+
     pub(super) fn title(&self) -> &'static str {
         match self {
             Self::Error(Some(error)) if error.contains("OOM") => "a client gets OOM although there is room",
             Self::Error(_) => "a client gets an error although a quorum is up",
             Self::Wait(_) => "a bystander waits",
+            Self::LateInvalidation(_) => "an invalidation is late",
             Self::ServedDespiteLock => "a locked cluster serves a client",
         }
     }
@@ -108,19 +120,31 @@ impl Excuses {
         self.at(&(Instant::now()..=Instant::now())).contains(&excuse)
     }
 
+    /// Whether the clients of a node may have failed at any of these times.
+    pub(super) fn may_lack_quorum(&self, node: usize, times: &RangeInclusive<Instant>) -> bool {
+        let reasons = [Excuse::NodeIsCutOff(node), Excuse::NodeIsDown(node), Excuse::NoQuorum];
+        self.at(times).iter().any(|excuse| reasons.contains(excuse))
+    }
+
     pub(super) fn cover(&self, complaint: &Complaint) -> bool {
         let excuses = self.at(&complaint.times);
         let has = |excuse| excuses.contains(&excuse);
-        let is_cut_off = has(Excuse::NodeIsCutOff(complaint.node));
-        let may_fail = is_cut_off || has(Excuse::NodeIsDown(complaint.node)) || has(Excuse::NoQuorum);
+        let may_fail = self.may_lack_quorum(complaint.node, &complaint.times);
+        let is_disturbed = excuses.iter().any(|&excuse| excuse != Excuse::FullMemory);
+        let may_take = |wait: Duration| is_disturbed && wait <= DISTURBED_WAIT_MAX;
         match &complaint.grievance {
-            Grievance::ServedDespiteLock => is_cut_off,
+            Grievance::ServedDespiteLock => has(Excuse::NodeIsCutOff(complaint.node)),
             Grievance::Error(Some(error)) if error.contains("OOM") => has(Excuse::FullMemory),
             Grievance::Error(_) => may_fail || has(Excuse::Lock),
-            Grievance::Wait(wait) => {
-                let is_disturbed = excuses.iter().any(|&excuse| excuse != Excuse::FullMemory);
-                may_fail || is_disturbed && *wait <= DISTURBED_WAIT_MAX
+            Grievance::Wait(wait) => may_fail || may_take(*wait),
+            Grievance::LateInvalidation(wait) => {
+                has(Excuse::LinkIsCut) || has(Excuse::DiskHangs(complaint.node)) || may_take(*wait)
             }
         }
     }
+}
+
+/// The first error in a reply, which may be that of EXEC.
+pub(super) fn error_in(reply: &str) -> Option<&str> {
+    reply.lines().find(|line| line.starts_with('-'))
 }

@@ -45,7 +45,14 @@ pub(super) async fn run(site: &Site, count_max: usize) {
             Feature::Hang | Feature::Isolation => Excuse::NodeIsCutOff(node),
             _ => Excuse::Trouble,
         };
-        excuse_outage(site, excuse, strike(site, fault, node, &mut rng)).await;
+        let outage = excuse_outage(site, excuse, strike(site, fault, node, &mut rng));
+        match fault {
+            Feature::Hang | Feature::Isolation | Feature::BrokenLink => {
+                site.excuses.during(Excuse::LinkIsCut, outage).await;
+            }
+            Feature::SlowDisk => site.excuses.during(Excuse::DiskHangs(node), outage).await,
+            _ => outage.await,
+        }
         site.log(format!("{fault:?} at {node} is over"));
     }
 }

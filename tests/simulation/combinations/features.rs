@@ -98,6 +98,14 @@ features! {
     BusyKeys 35,
     /// The nodes note each read, which eviction and the sweep of cold values then rely on.
     IdleTimes 25,
+    /// Scripts and plain commands list and count keys, while these are created, deleted and flushed.
+    Listings 35,
+    /// A client at each node caches a key, and waits for its invalidations.
+    Invalidations 35,
+    /// A large value is copied more often than the memory has room for.
+    Copies 25,
+
+    // A new feature goes here. The place of a feature decides its random numbers, on which the scenarios rely.
 }
 
 /// A set of features.
@@ -133,7 +141,7 @@ impl Feature {
             Self::SnapshotsOnly | Self::PowerCutOfAll | Self::FullDisk | Self::SlowDisk => has_directory,
             Self::SyncAlways => has_log,
             Self::SyncNever => has_log && !others.has(Self::SyncAlways),
-            Self::EvictsAllKeys => others.has(Self::MemoryLimit),
+            Self::EvictsAllKeys | Self::Copies => others.has(Self::MemoryLimit),
             Self::EvictsVolatileKeys => others.has(Self::MemoryLimit) && !others.has(Self::EvictsAllKeys),
             Self::ColdValues => others.has(Self::MemoryLimit) && has_directory,
             Self::SmallColdLimit => others.has(Self::ColdValues) && others.evicts(),

@@ -13,7 +13,7 @@ use super::site::Site;
 use crate::checker::Violation;
 use crate::support::cluster::ClusterNode;
 
-const LOOK_MS: u64 = 50;
+pub(super) const LOOK_MS: u64 = 50;
 /// The pages of the cache are counted at each such look.
 const LOOKS_PER_COUNT: u64 = 10;
 /// A node may exceed its limit by so many allowances, as a real one by 192 MiB.
@@ -72,10 +72,16 @@ fn key_bytes(process: &ClusterNode) -> usize {
     if memory.limit() == 0 { 0 } else { memory.usage().total - memory.working_bytes() }
 }
 
-fn check_margin(site: &Site, node: usize, process: &ClusterNode) {
+/// Whether so many bytes are more than the limit and the margin of a node.
+pub(super) fn exceeds_margin(process: &ClusterNode, bytes: usize) -> bool {
+    let limit = process.local().memory.limit();
+    limit > 0 && bytes > limit + MARGIN_ALLOWANCES * ALLOWANCE_BYTES
+}
+
+pub(super) fn check_margin(site: &Site, node: usize, process: &ClusterNode) {
     let memory = &process.local().memory;
     let bytes = key_bytes(process) + memory.working_bytes();
-    if memory.limit() > 0 && bytes > memory.limit() + MARGIN_ALLOWANCES * ALLOWANCE_BYTES {
+    if exceeds_margin(process, bytes) {
         let working = memory.working_bytes();
         site.fail(format!("a node exceeds its margin:\nnode {node} has {bytes} bytes, {working} of them for work"));
     }

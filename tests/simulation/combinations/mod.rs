@@ -5,24 +5,30 @@
 //! | rule | where |
 //! |---|---|
 //! | Replies are those of one Redis, as far as the settings promise that. | `writes.rs`, `counters.rs`, and the trials of `../model` |
+//! | A listing or a count has the keys that exist. | `listings.rs` |
+//! | A tracking client gets its invalidation in time, or is closed. | `tracking.rs` |
 //! | What was on the disks outlasts a power cut. | `power_cuts.rs` |
 //! | Memory stays within its margin, and about as much is evicted as is written. | `memory.rs` |
+//! | Copies would fit into that margin after a start, too. | `copies.rs` |
 //! | No client gets an error, and no bystander waits long, except for the reasons that the manual states. | `excuses.rs` |
 //! | A backup is a state that the cluster had, and a restore brings that state. | `backups.rs` |
 //! | The cluster comes to rest. | this file |
 
 mod backups;
+mod copies;
 mod counters;
 mod coverage;
 mod excuses;
 mod faults;
 mod features;
+mod listings;
 mod memory;
 mod operator;
 mod plan;
 mod power_cuts;
 mod scenarios;
 mod site;
+mod tracking;
 mod workloads;
 mod writes;
 
@@ -56,14 +62,25 @@ pub(crate) async fn run(seed: u64, features: Option<Features>, history: Arc<Hist
     let power_cuts = PowerCuts::default();
     let backup = while_watching(&site, Box::pin(serve(&site, &power_cuts))).await?;
     power_cuts.check(&site).await?;
-    let Some(backup) = backup else { return Ok(()) };
-    if plan.has(Feature::Standby) {
-        let standby = backups::start_standby(&site, &backup).await?;
+    if let Some(backup) = backup {
+        use_backup(&site, &backup).await?;
+    }
+    if plan.has(Feature::Copies) {
+        copies::run(&site).await?;
+        check_at_rest(&site).await?;
+    }
+    Ok(())
+}
+
+/// Starts a standby from a backup, and restores that backup, as far as the plan has these features.
+async fn use_backup(site: &Arc<Site>, backup: &backups::Backup) -> Result<(), Violation> {
+    if site.plan.has(Feature::Standby) {
+        let standby = backups::start_standby(site, backup).await?;
         check_at_rest(&standby).await?;
     }
-    if plan.has(Feature::Restore) {
-        while_watching(&site, Box::pin(backups::restore(&site, &[&backup]))).await?;
-        check_at_rest(&site).await?;
+    if site.plan.has(Feature::Restore) {
+        while_watching(site, Box::pin(backups::restore(site, &[backup]))).await?;
+        check_at_rest(site).await?;
     }
     Ok(())
 }
@@ -114,13 +131,7 @@ async fn check_at_rest(site: &Site) -> Result<(), Violation> {
     site.verdict()?;
     memory::check_at_rest(site).await?;
     let keys = site.writes().keys();
-    let now = site.tick();
-    let found = site.read_strictly(&keys).await;
-    let found = found.map_err(|error| format!("a read fails although all is well:\n{error}"))?;
-    if let Some((key, &found)) = keys.iter().zip(&found).find(|&(key, &found)| !site.explains(key, found, &(now..=now)))
-    {
-        return Err(format!("an acknowledged write is lost:\n{}", site.describe_mismatch(key, found, &(now..=now))));
-    }
+    let found = site.check_last_writes(&keys).await?;
     site.log(format!("at rest, the keys have the digest {:x}", FixedState::default().hash_one(&found)));
     equality::until_equal(&site.cluster, &keys).await?;
     crate::quiet::check(&site.cluster).await?;

@@ -18,6 +18,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::StartIgnoresLock => Some(a_node_without_its_data_serves_nobody_during_a_restore),
         Mutation::RestoreDropsRules => Some(a_standby_gets_the_rules_that_were_added),
         Mutation::UnsavedEpochIsForgotten => Some(keys_move_only_once_their_rules_are_on_the_disk),
+        Mutation::ScriptListsOwnCopies => Some(a_script_lists_the_keys_that_its_node_has_missed),
+        Mutation::DecliningNodeStaysInSync => Some(a_node_without_room_keeps_no_cache_stale),
+        Mutation::CopiesTakeNoRoom => Some(pipelined_copies_fit_into_the_memory_after_a_start),
         _ => None,
     }
 }
@@ -64,6 +67,26 @@ fn a_node_without_its_data_serves_nobody_during_a_restore() {
 #[test]
 fn a_standby_gets_the_rules_that_were_added() {
     assert_holds("ChangeOfRules,Standby", 0..1);
+}
+
+#[test]
+fn a_script_lists_the_keys_that_its_node_has_missed() {
+    assert_holds("StrictReads,Isolation,BrokenLink,Listings", 0..3);
+}
+
+#[test]
+fn a_node_without_room_keeps_no_cache_stale() {
+    assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
+}
+
+#[test]
+fn a_node_without_room_lowers_no_count() {
+    assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Listings", 0..2);
+}
+
+#[test]
+fn pipelined_copies_fit_into_the_memory_after_a_start() {
+    assert_holds("MemoryLimit,Copies", 0..2);
 }
 
 #[test]

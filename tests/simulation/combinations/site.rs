@@ -9,8 +9,9 @@ use ringkv::topology::Role;
 use tokio::time::{Instant, timeout};
 
 use super::counters::Counters;
-use super::excuses::{Complaint, Excuses, Grievance};
+use super::excuses::{Complaint, Excuses, Grievance, error_in};
 use super::features::Feature;
+use super::listings::Listings;
 use super::plan::{Assignment, Plan, has_expiry};
 use super::writes::{Stamp, Writes};
 use crate::checker::Violation;
@@ -33,6 +34,7 @@ pub(super) struct Site {
     pub(super) history: Arc<History>,
     pub(super) excuses: Excuses,
     pub(super) counters: Counters,
+    pub(super) listings: Listings,
     /// Whoever takes a node out holds it, so that only one is missing at a time.
     pub(super) turn_to_fail: tokio::sync::Mutex<()>,
     /// Notified at the beginning of each step of the operator.
@@ -92,6 +94,7 @@ impl Site {
             history,
             excuses: Excuses::default(),
             counters: Counters::default(),
+            listings: Listings::default(),
             turn_to_fail: tokio::sync::Mutex::default(),
             step_begins: tokio::sync::Notify::new(),
             saved_at: AtomicU64::new(0),
@@ -147,7 +150,8 @@ impl Site {
     pub(super) async fn request(&self, node: usize, commands: &[String]) -> Vec<ClientReply> {
         let began = Instant::now();
         let sent = self.tick();
-        let request = format!("{:.60}", commands.iter().find(|command| *command != "MULTI").unwrap());
+        let is_telling = |command: &&String| *command != "MULTI" && !command.starts_with("SELECT ");
+        let request = format!("{:.60}", commands.iter().find(is_telling).unwrap());
         let replies = timeout(REPLY_TIMEOUT, self.cluster.connect(node).pipeline(commands)).await;
         let replies = replies.unwrap_or_else(|_| panic!("{request} at node {node} never gets a reply"));
         let is_failure = |reply: &&Option<String>| reply.as_ref().is_none_or(|text| error_in(text).is_some());
@@ -160,9 +164,14 @@ impl Site {
             None => None,
         };
         if let Some(grievance) = grievance {
-            self.complaints.lock().unwrap().push(Complaint { node, times: began..=Instant::now(), request, grievance });
+            self.complain(node, began, request, grievance);
         }
         replies.into_iter().map(ClientReply::of).collect()
+    }
+
+    /// Notes a grievance, which needs an excuse that has held at some time since `began`.
+    pub(super) fn complain(&self, node: usize, began: Instant, request: String, grievance: Grievance) {
+        self.complaints.lock().unwrap().push(Complaint { node, times: began..=Instant::now(), request, grievance });
     }
 
     /// Changes keys, and notes what is known of the outcome.
@@ -190,13 +199,8 @@ impl Site {
         let replies = self.request(node, &requests).await;
         let now = self.tick();
         for (place, (key, _)) in changes.iter().enumerate() {
-            match if form == Form::Pipeline { &replies[place] } else { replies.last().unwrap() } {
-                ClientReply::Value(reply) if reply.as_deref().and_then(error_in).is_none() => {
-                    self.writes().note_acknowledged(key, sent, now);
-                }
-                ClientReply::NotWritten(_) => self.writes().note_refused(key, sent),
-                _ => {}
-            }
+            let reply = if form == Form::Pipeline { &replies[place] } else { replies.last().unwrap() };
+            self.writes().note_reply(key, sent, reply, now);
         }
     }
 
@@ -241,6 +245,20 @@ impl Site {
             }
         }
         Ok(found)
+    }
+
+    /// Reads these keys from a healthy cluster, and fails unless each has the value of its last write.
+    pub(super) async fn check_last_writes(&self, keys: &[String]) -> Result<Vec<Stamp>, Violation> {
+        let now = self.tick();
+        let times = now..=now;
+        let found = self.read_strictly(keys).await;
+        let found = found.map_err(|error| format!("a read fails although all is well:\n{error}"))?;
+        match keys.iter().zip(&found).find(|&(key, &found)| !self.explains(key, found, &times)) {
+            Some((key, &found)) => {
+                Err(format!("an acknowledged write is lost:\n{}", self.describe_mismatch(key, found, &times)))
+            }
+            None => Ok(found),
+        }
     }
 
     /// Repeats an attempt of the operator until it succeeds. A fault may be in its way for some time.
@@ -315,11 +333,6 @@ impl Site {
 /// The key that a script declares which computes this one. It has the same hash tag, if the name has one.
 fn anchor_of(key: &str) -> String {
     format!("{}anchor", key.find('}').map_or("", |end| &key[..=end]))
-}
-
-/// The first error in a reply, which may be that of EXEC.
-fn error_in(reply: &str) -> Option<&str> {
-    reply.lines().find(|line| line.starts_with('-'))
 }
 
 fn found_in(reply: ClientReply) -> Option<Stamp> {

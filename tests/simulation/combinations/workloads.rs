@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::counters;
@@ -12,6 +13,7 @@ use super::excuses::Excuse;
 use super::features::Feature;
 use super::plan::Plan;
 use super::site::{Form, KeyChange, Site};
+use super::tracking::Cache;
 use crate::checker::Violation;
 use crate::model::{Environment, Model, Workload};
 use crate::support::rng::SeededRng;
@@ -35,6 +37,8 @@ const DOCUMENT_BYTES: usize = 2 << 10;
 /// The keys of each bystander.
 const BYSTANDER_KEYS: usize = 8;
 const TRIALS: usize = 8;
+/// A tracking client connects anew after so many writes of its key.
+const WRITES_PER_CONNECTION: usize = 12;
 
 /// The workloads that have a model of their own.
 const MODELS: [(Feature, Workload); 4] = [
@@ -80,7 +84,7 @@ impl Plan {
     }
 
     /// A random form for changes.
-    fn form(self, rng: &mut SeededRng) -> Form {
+    pub(super) fn form(self, rng: &mut SeededRng) -> Form {
         let mut forms = vec![Form::Pipeline];
         if self.has(Feature::Transactions) {
             forms.push(Form::Transaction);
@@ -222,6 +226,8 @@ impl Clients {
                 Feature::Backlog => _ = clients.tasks.spawn(client.work_off_backlog()),
                 Feature::MassDeletion => _ = clients.tasks.spawn(client.delete_many()),
                 Feature::BusyKeys => clients.count(client),
+                Feature::Listings => clients.list(client),
+                Feature::Invalidations => clients.track(client),
                 _ => {}
             }
         }
@@ -237,6 +243,21 @@ impl Clients {
         for _ in 0..counters::CLIENTS {
             let client = self.client(&first.site, first.rng.fork());
             self.tasks.spawn(client.count());
+        }
+    }
+
+    /// Starts a client that changes keys, and one that lists them.
+    fn list(&mut self, mut writer: Client) {
+        let reader = self.client(&writer.site, writer.rng.fork());
+        self.tasks.spawn(writer.change_listed_keys());
+        self.tasks.spawn(reader.list_keys());
+    }
+
+    /// Starts a tracking client for each node.
+    fn track(&mut self, mut first: Client) {
+        for number in 0..usize::from(first.site.plan.nodes()) {
+            let client = self.client(&first.site, first.rng.fork());
+            self.tasks.spawn(client.track(number));
         }
     }
 
@@ -314,6 +335,43 @@ impl Client {
         while self.pause(1..8).await {
             let node = self.any_member();
             self.site.counters.count(&self.site, node, &mut self.rng).await;
+        }
+    }
+
+    async fn change_listed_keys(mut self) {
+        while self.pause(40..160).await {
+            let node = self.any_member();
+            self.site.listings.change(&self.site, node, &mut self.rng).await;
+        }
+    }
+
+    async fn list_keys(mut self) {
+        while self.pause(40..160).await {
+            let node = self.any_member();
+            self.site.listings.list(&self.site, node, &mut self.rng).await;
+        }
+    }
+
+    /// Caches a key at the member with this place, and writes it at any.
+    async fn track(mut self, place: usize) {
+        let site = Arc::clone(&self.site);
+        let keys = [format!("tracked:{place}")];
+        while self.pause(20..100).await {
+            let members = site.members();
+            let node = members[place % members.len()];
+            let Some(mut cache) = Cache::connect(&site, node, &keys[0], &mut self.rng).await else { continue };
+            for _ in 0..WRITES_PER_CONNECTION {
+                if !self.pause(50..300).await {
+                    return;
+                }
+                let written_at = Instant::now();
+                let writer = self.any_member();
+                let bytes = self.rng.happens(85).then_some(10);
+                self.write(writer, &keys, bytes).await;
+                if cache.refresh(written_at).await.is_none() {
+                    break;
+                }
+            }
         }
     }
 

@@ -5,6 +5,9 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use super::excuses::error_in;
+use crate::support::cluster::ClientReply;
+
 /// The stamp of a value, or `None` for a missing key.
 pub(super) type Stamp = Option<u64>;
 
@@ -33,9 +36,25 @@ impl Writes {
         self.0.get(key).map_or(&[ABSENCE], Vec::as_slice)
     }
 
+    /// The stamp of the last write that was not refused.
+    pub(super) fn last_stamp(&self, key: &str) -> Stamp {
+        self.of(key).last()?.stamp
+    }
+
     /// From now on the write may take effect.
     pub(super) fn note_sent(&mut self, key: &str, stamp: Stamp, sent: u64) {
         self.0.entry(key.to_owned()).or_insert_with(|| vec![ABSENCE]).push(Write { stamp, sent, acknowledged: NEVER });
+    }
+
+    /// Notes what a reply says of the outcome of the write that was `sent`.
+    pub(super) fn note_reply(&mut self, key: &str, sent: u64, reply: &ClientReply, now: u64) {
+        match reply {
+            ClientReply::Value(reply) if reply.as_deref().and_then(error_in).is_none() => {
+                self.note_acknowledged(key, sent, now);
+            }
+            ClientReply::NotWritten(_) => self.note_refused(key, sent),
+            _ => {}
+        }
     }
 
     pub(super) fn note_acknowledged(&mut self, key: &str, sent: u64, now: u64) {
