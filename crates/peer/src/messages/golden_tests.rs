@@ -248,6 +248,7 @@ fn reads_keep_their_bytes() {
     let summary = ReadValue::Summary(Summary { kind: Kind::Hash, bytes: 81_920 });
     let replies = [
         ("missing", PeerReply::Missing),
+        ("unsure", PeerReply::Unsure(version(5))),
         ("record", PeerReply::Record(record(value, None))),
         ("record-expiring", PeerReply::Record(record(value, Some(1_700_000_000_000)))),
         ("record-tombstone", PeerReply::Record(record(None, None))),
