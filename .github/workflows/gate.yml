@@ -31,7 +31,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-          # The upgrade builds earlier releases.
+          # The upgrade builds the previous release.
           fetch-depth: 0
       - name: Fetch the sample dumps of Redis
         if: matrix.job == 'source'

@@ -147,7 +147,7 @@ fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certifi
     wait_until("the others serve", || attempt(dir, &format!("{client} GET greeting")).contains("hello"));
 }
 
-/// Answers queries with this response code of the DNS, or not at all, until HAProxy has often given up each name.
+/// Answers queries with this response code of the DNS, or not at all, until the balancer has often given up each name.
 fn fail_lookups(name_server: &UdpSocket, code: Option<u8>) {
     name_server.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut message = [0; 512];

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use ringkv::command::{Libraries, Users};
 use ringkv::config::ClusterConfig;
-use ringkv::peer::UserDirectory;
 use ringkv::ring::NodeNumber;
 use ringkv::topology::{AddressFile, TopologyFile};
 
@@ -50,20 +49,6 @@ fn assert_stored_state(machine: &Machine) {
     assert!(machine.ask(0, &["FLUSHALL"]).is_error("NOPERM"));
     let timeout = machine.ask(0, &["CONFIG", "GET", "request-timeout-ms"]);
     assert_eq!(timeout, Reply::Array(["request-timeout-ms", "2000"].map(Reply::bulk).into()));
-}
-
-#[test]
-fn files_with_checksums_mean_the_same_to_a_reader_that_knows_none() {
-    let machine = Machine::new();
-    let dir = upgrade(&machine);
-    // Earlier releases read these files whole, with the parsers that messages still have.
-    let users = Users::new(None);
-    users.merge(&fs::read(dir.join("users")).unwrap()).unwrap();
-    assert_eq!(users.changes(), sample("users"));
-    let topology = TopologyFile::parse(&fs::read(dir.join("topology.json")).unwrap()).unwrap();
-    assert_eq!(topology.state.settings, TopologyFile::parse(&sample("topology.json")).unwrap().state.settings);
-    let _node = machine.first("");
-    assert_stored_state(&machine);
 }
 
 #[test]

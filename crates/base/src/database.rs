@@ -9,8 +9,6 @@
 //!
 //! A name to which a [rule](crate::hash_tags) gives a hash tag has a longer prefix: that of database 0, the tag in braces, and the
 //! number of its database. No other key has a brace behind that prefix.
-//!
-//! Release 0.2.0 knows only the *basic* databases, 0 to 15. It would take the keys of an *extended* one for names in database 0.
 
 use std::ops::Deref;
 
@@ -100,7 +98,7 @@ impl Database {
         (0..Self::COUNT).map(Self)
     }
 
-    /// Whether release 0.2.0 lacks it.
+    /// Whether it is beyond the 16 databases that a node offers by default.
     #[must_use]
     pub fn is_extended(self) -> bool {
         (Self::BASIC_COUNT..Self::COUNT).contains(&self.0)

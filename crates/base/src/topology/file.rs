@@ -17,7 +17,7 @@ use crate::util::vec_map::VecMap;
 
 /// The name of the file in a node's directory.
 const FILE: &str = "topology.json";
-/// The checksum of a JSON file is its first field, which earlier releases ignore.
+/// The checksum of a JSON file is its first field.
 const CHECKSUM_LABEL: &[u8] = b"{\n  \"crc32c\": \"";
 
 /// A node's place in its cluster.

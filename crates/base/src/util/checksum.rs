@@ -1,8 +1,8 @@
 //! The checksum of a small text file in a node's directory.
 //!
-//! Such a file begins with a label and eight hexadecimal digits, which are the CRC-32C of all that follows. Each kind of file has
-//! a label that earlier releases pass over, and their own files have no checksum. Damage to the label does not make a file look
-//! like one of theirs, because the digits still fit the rest.
+//! Such a file begins with a label and eight hexadecimal digits, which are the CRC-32C of all that follows. Files that
+//! were stored without a checksum are read, too. Damage to the label does not make a file look like one of these, because the
+//! digits still fit the rest.
 
 const DIGITS: usize = 8;
 

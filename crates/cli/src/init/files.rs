@@ -7,7 +7,7 @@ use crate::network::ip_of;
 const HAPROXY: &str = include_str!("haproxy.cfg");
 pub(super) const ALERTS: &str = include_str!("alerts.yml");
 
-/// Without `hold`, HAProxy closes the connections of a healthy node 30 s after the DNS has failed. It takes no time
+/// Without `hold`, `HAProxy` closes the connections of a healthy node 30 s after the DNS has failed. It takes no time
 /// above 24 days.
 const RESOLVERS: &str = "
 resolvers system

@@ -234,7 +234,7 @@ mod tests {
     fn without_the_secret_a_refusal_reveals_nothing_of_this_cluster() {
         for secret in [None, Some(b"guessed".to_vec())] {
             let (cluster, settings) = ("another".to_owned(), Vec::new());
-            let theirs = Hello { secret, cluster, settings, ..hello("a") };
+            let theirs = Hello { cluster, settings, secret, ..hello("a") };
             assert_eq!(check_compatible(&ours(), &theirs), Err(HandshakeError::Secret));
         }
     }

@@ -39,8 +39,7 @@ pub(super) const GROUP: u64 = 2;
 pub(super) const CONSUMER: u64 = 3;
 pub(super) const CONSUMER_NAME: u64 = 4;
 
-/// Set in the next number once the stream is not aligned (`blocks.rs`). Release 0.3.0 would refuse a record of another kind,
-/// whereas it takes this for a higher number, and keeps it.
+/// Set in the next number once the stream is not aligned (`blocks.rs`).
 pub(super) const UNALIGNED: u64 = 1 << 63;
 
 pub(super) const NUMBER_BYTES: usize = 8;

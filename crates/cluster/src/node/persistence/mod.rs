@@ -267,7 +267,7 @@ impl Persistence {
         }
     }
 
-    /// Logs each horizon as the position of a node that cannot exist, which earlier releases keep and pass over.
+    /// Logs each horizon as the position of a node that cannot exist.
     pub(super) fn log_horizons(&self, horizons: &Horizons) {
         if let Some(disk) = &self.disk
             && !is_on(Mutation::HorizonIsNotLogged)

@@ -1,8 +1,8 @@
 //! The file in a node's directory that holds the changes of users. It is replaced whole, so a crash leaves the previous
 //! file or the new one.
 //!
-//! Earlier releases accept no line but a change. So the first line, which has the checksum, is a change from the year 1970 of the
-//! user in the second line. They replace it by that one, and neither keep it nor pass it on.
+//! Every line is a change. So the first line, which has the checksum, is a change from the year 1970 of the user in the
+//! second line, which overrules it.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ pub(super) fn path(directory: &dyn SmallFiles) -> PathBuf {
 pub(super) struct Stored {
     /// The lines of the changes; none if no user was ever changed.
     pub(super) changes: Vec<u8>,
-    /// Whether an earlier release has written it.
+    /// Whether it was stored without a checksum.
     pub(super) lacks_checksum: bool,
 }
 

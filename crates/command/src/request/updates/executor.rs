@@ -171,7 +171,7 @@ pub fn parse_update(words: Vec<Bytes>, protocol: Protocol) -> Result<Update, Str
 }
 
 /// An update that deletes a key, and replies with the number of deleted values: 1 or 0. PEXPIREAT with a time in the
-/// past does that: nodes of every release know it, and neither its words nor its reply contain the value.
+/// past does that: neither its words nor its reply contain the value.
 pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
     let action = Action::Command(vec![Bytes::from_static(b"PEXPIREAT"), key.clone(), Bytes::from_static(b"0")]);
     Update { slot, keys: [key].into(), action, traits: Traits::PROPOSE_LOCALLY | Traits::IGNORES_VALUES, protocol }
