@@ -55,7 +55,7 @@ async fn a_member_that_is_refused_leaves_nothing_and_takes_no_other_along() {
     assert!(cluster.set(0, "watched", "v").await.is_done());
     let members = vec![
         count_both("a", "b"),
-        update_of(&["REXEC", "1 2", "watched", "-", "INCR", "a"]),
+        update_of(&["REXEC", "1 2", "watched", "- 0000000000000009-0002-000000000007", "INCR", "a"]),
         update_of(&["LMOVE", "a", "b", "LEFT", "LEFT"]),
         script("return redis.call('NO')", "a", ""),
         count_both("a", "b"),
