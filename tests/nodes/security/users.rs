@@ -34,7 +34,9 @@ fn a_change_holds_for_the_connections_of_other_nodes_when_it_is_confirmed() {
     // The scripts run on all nodes, by their keys.
     for key in (0..20).map(|number| format!("app:{number}")) {
         assert_eq!(reader.ask(&["EVAL", "return redis.call('incr', KEYS[1])", "1", &key]), Reply::Integer(1));
-        assert!(reader.ask(&["EVAL", "return redis.call('get', 'other')", "1", &key]).is_error("ERR The user"));
+        assert!(
+            reader.ask(&["EVAL", "return redis.call('get', 'other')", "1", &key]).is_error("ERR ACL failure in script")
+        );
     }
     ok(&mut queuing, "MULTI");
     assert_eq!(ask(&mut queuing, "SET app:new 1").text(), "QUEUED");
