@@ -11,7 +11,8 @@ const LATER_COMMANDS: &str = include_str!("release-0.6/commands.txt");
 
 /// Checks that a cluster holds all that the one of the sample was sent.
 fn assert_filled(cluster: &Cluster) {
-    let twin = Cluster::start(&Layout::of(1));
+    let (_directory, layout) = with_directory(1, "");
+    let twin = Cluster::start(&layout);
     run(&mut twin.node(0).client(), SAMPLE_COMMANDS);
     run(&mut twin.node(0).client(), LATER_COMMANDS);
     assert!(contents(cluster.node(0).client()) == contents(twin.node(0).client()));
