@@ -58,7 +58,11 @@ fn a_node_that_joins_serves_no_keys() {
     ask(cluster.ports[0], "RPUSH jobs a b c");
     drop(lock(cluster.ports[0]));
     let fourth = members::spawn(&cluster, "join", "node-4", ports.numbers[0]);
-    let reply = first_client(fourth.port).ask(&["LPOP", "jobs"]);
+    // `join` first tries whether it can listen, and resets a connection that arrives in that moment.
+    let reply = poll("the node replies", TIMEOUT, || {
+        let mut client = first_client(fourth.port);
+        client.try_send(b"LPOP jobs\r\n").and_then(|()| client.try_reply()).ok()
+    });
     assert!(reply.is_error("LOADING"), "{reply:?}");
     wait_until("it has joined", || fourth.client().ask(&["READY"]).text() == "READY");
     assert_jobs_after_the_lock(lock(fourth.port), &fourth, 3);
