@@ -56,28 +56,28 @@ pub(super) async fn an_update_whose_proposer_dies_counts_once() {
     }
 }
 
-/// The origin is cut off just before the result comes. It may give up while the cut lasts, but not after it.
+/// The origin is cut off just before the result comes, for so long that the result is lost and its links are down.
 #[tokio::test(start_paused = true)]
 async fn an_update_is_decided_when_the_quorum_of_its_origin_returns() {
-    for command in ["INCR k", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 k"#] {
+    let commands = ["INCR k", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 k"#];
+    for (command, cut_percent) in commands.into_iter().flat_map(|command| [(command, 105), (command, 110)]) {
         let (cluster, [replicas @ .., origin]) = start::<4>(majorities(4, 3)).await;
         let [proposer, others @ ..] = replicas;
         // The proposer acknowledges the request before it has the result.
-        cluster.delay(proposer, &others, TIMEOUT_MS / 2);
+        cluster.delay(proposer, &others, TIMEOUT_MS / 5);
         let client = send(&cluster, origin, command).await;
-        cluster.sleep_ms(TIMEOUT_MS / 4).await;
+        cluster.sleep_ms(TIMEOUT_MS / 5 - 20).await;
         cluster.delay(proposer, &others, 0);
         for replica in replicas {
             cluster.network.cut(index(origin), index(replica));
         }
-        let is_cut_off = |_: &_| replicas.iter().all(|&replica| !cluster.is_linked(origin, replica));
-        cluster.wait_until("the origin is cut off", is_cut_off).await;
-        cluster.sleep_ms(TIMEOUT_MS / 10).await;
+        cluster.sleep_ms(TIMEOUT_MS * cut_percent / 100).await;
 
         cluster.network.heal_all();
         let healed_at = Instant::now();
-        assert_eq!(reply(client).await, ClientReply::value(":1"), "{command}");
-        assert!(healed_at.elapsed().as_millis() < (TIMEOUT_MS / 2).into(), "{command}");
+        assert_eq!(reply(client).await, ClientReply::value(":1"), "{command}, {cut_percent}");
+        assert!(healed_at.elapsed().as_millis() < (TIMEOUT_MS / 2).into(), "{command}, {cut_percent}");
+        cluster.until_linked().await;
         assert_eq!(cluster.get(origin, "k").await, ClientReply::value("1"));
     }
 }
