@@ -7,18 +7,20 @@ use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::memory::job::{self, Halt, Job};
 use ringkv_base::time::UnixMs;
+use ringkv_base::timeouts::RENEWALS_PER_TIMEOUT;
 use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::util::phases::Phase;
 use ringkv_base::util::task::block_on;
 use ringkv_store::StoredRecord;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::executor::{KeyListings, RunScope};
 use super::guesses::{Guesses, may_fail_on_guess};
 use super::run::RunResult;
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
+use crate::coordinator::update::proposer::renewals::report_progress;
 use crate::coordinator::update::request::result::KILLED;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::coordinator::update::two_rounds::round::Retries;
@@ -48,8 +50,10 @@ pub(in crate::coordinator::update) async fn propose(
         return job.complete(apply).await;
     }
     let postponed_at = (job.halt() == Some(Halt::Postponed)).then(Instant::now);
+    let arrived_at = proposal.updates().iter().map(|update| update.arrived_at).min();
+    let coordinator = Arc::clone(&engine.coordinator);
     let (_running, dropped) = oneshot::channel::<()>();
-    job.run(move || {
+    let attempt = job.run(move || {
         if let Some(at) = postponed_at {
             proposal.extend_time_limit(at.elapsed());
         }
@@ -60,8 +64,20 @@ pub(in crate::coordinator::update) async fn propose(
                 () = engine.run_round(vec![proposal], &retries, None) => {}
             }
         });
-    })
-    .await;
+    });
+    // A wait for memory can outlast the patience of the clients' nodes, whose decisions would then wait behind it.
+    let reports = async {
+        while let (Some(arrived_at), Some(Halt::Postponed)) = (arrived_at, job.halt()) {
+            report_progress(&coordinator, arrived_at.elapsed());
+            sleep(coordinator.replica.config.request_timeout() / RENEWALS_PER_TIMEOUT).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = attempt => {}
+        () = reports => {}
+    }
 }
 
 impl UpdateEngine {

@@ -21,7 +21,7 @@ pub(in crate::coordinator::update) async fn keep_renewing(coordinator: Arc<Consi
     }
 }
 
-/// Sends a renewal if an update that has succeeded has `waited` so long that those behind it may run out of time.
+/// Sends a renewal if an update that is not stuck has `waited` so long that those behind it may run out of time.
 pub(in crate::coordinator::update) fn report_progress(coordinator: &ConsistentHashingKvStore, waited: Duration) {
     let replica = &coordinator.replica;
     let request_timeout = replica.config.request_timeout();
