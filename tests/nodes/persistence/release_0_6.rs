@@ -5,7 +5,7 @@
 //! killed. The sample never changes.
 
 use super::processes::{SAMPLE_COMMANDS, ask, contents, copy_sample, run, sample_path, with_directory};
-use crate::harness::{Cluster, Layout, Reply, ringkv_command, wait_until};
+use crate::harness::{Cluster, Reply, members, ringkv_command, wait_until};
 
 const LATER_COMMANDS: &str = include_str!("release-0.6/commands.txt");
 
@@ -20,7 +20,8 @@ fn assert_filled(cluster: &Cluster) {
     let mut client = cluster.node(0).client();
     let found = Reply::Array(vec![Reply::Integer(1), Reply::bulk("product:2")]);
     wait_until("the index is built", || ask(&mut client, "FT.SEARCH products \"@price:[100 300]\" NOCONTENT") == found);
-    assert_eq!(ask(&mut client, "CLUSTER KEYSLOT bull:mail:wait"), ask(&mut client, "CLUSTER KEYSLOT {bull}"));
+    let rules = members::run(cluster.ports[0], "tags").unwrap();
+    assert!(rules.contains("bull:"), "{rules}");
     for (line, reply) in [
         ("FCALL one 0", Reply::Integer(1)),
         ("CONFIG GET timeout", Reply::Array(vec![Reply::bulk("timeout"), Reply::bulk("900")])),
@@ -50,7 +51,9 @@ fn the_directories_of_a_cluster_are_loaded_whole() {
 #[test]
 fn a_backup_and_a_continuous_backup_are_restored_whole() {
     for sample in ["release-0.6/backup", "release-0.6/continuous"] {
-        let cluster = Cluster::start(&Layout::of(1));
+        // A single node without a directory takes no rules.
+        let (_directory, layout) = with_directory(1, "");
+        let cluster = Cluster::start(&layout);
         let mut restore = ringkv_command(None);
         restore.args(["restore", "--addr", &format!("127.0.0.1:{}", cluster.ports[0]), "--from"]);
         let restored = restore.arg(sample_path(sample)).output().unwrap();
