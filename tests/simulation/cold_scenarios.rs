@@ -374,7 +374,7 @@ async fn a_request_is_refused_if_its_values_do_not_fit_into_the_working_memory()
         }
         cluster.sleep_ms(500).await;
         let keys: Vec<_> = (0..60).map(|key| format!("k{key}")).collect();
-        let script = r#"EVAL "for n = 0, 59 do redis.call('APPEND', 'k' .. n, '.') end" 0"#;
+        let script = r#"EVAL "for n = 0, 59 do redis.call('SET', 'k' .. n, string.rep('.', 100000)) end" 0"#;
         ask(&cluster, 0, &format!("RPUSH names {}", keys.join(" "))).await;
         for command in [
             &format!("MGET {}", keys.join(" ")),
@@ -386,7 +386,7 @@ async fn a_request_is_refused_if_its_values_do_not_fit_into_the_working_memory()
         }
         let mut client = cluster.connect(0);
         assert!(matches!(
-            client.transaction(keys.iter().map(|key| format!("APPEND {key} ."))).await,
+            client.transaction(keys.iter().map(|key| format!("RENAME {key} {key}."))).await,
             ClientReply::NotWritten(_)
         ));
         assert_eq!(client.call("GETRANGE k7 -2 -1").await, ClientReply::value("07"));
@@ -456,6 +456,73 @@ async fn a_script_reads_more_values_than_fit_one_after_the_other() {
             assert!(cluster.indices().map(loaded).sum::<usize>() < 1 << 20, "{nodes} nodes: {script}");
         }
     }
+}
+
+/// Changes each of the 60 keys of a backlog by this Lua code, in which `k` is the key.
+fn change_all(code: &str) -> String {
+    format!(r#"EVAL "for n = 1, 60 do local k = '{{q}}' .. n {code} end return 'changed'" 1 {{q}}"#)
+}
+
+/// The different lengths that the values of that backlog have.
+async fn lengths(cluster: &TestCluster, node: usize) -> Vec<ClientReply> {
+    let commands: Vec<_> = (1..=60).map(|key| format!("STRLEN {{q}}{key}")).collect();
+    let mut lengths = cluster.call_all(node, &commands).await;
+    lengths.dedup();
+    lengths
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_changes_more_values_than_fit_and_they_outlast_a_power_cut() {
+    let append = change_all("redis.call('APPEND', k, '.')");
+    let in_three_passes = r#"EVAL "local function all(...) for n = 1, 60 do redis.call(select(1, ...), '{q}' .. n, select(2, ...)) end end
+        all('STRLEN') all('APPEND', '.') all('EXPIRE', 1000) return 'changed'" 1 {q}"#;
+    for (nodes, events) in [(1, ""), (1, "KA"), (3, ""), (3, "KA"), (5, "")] {
+        let cluster = start_with_backlog(setup(nodes), 60).await;
+        if !events.is_empty() {
+            assert_eq!(ask(&cluster, 0, &format!("CONFIG SET notify-keyspace-events {events}")).await, "+OK");
+        }
+        for script in [&append, &append, &in_three_passes.replace('\n', " ")] {
+            assert_eq!(cluster.connect(0).call(script).await, ClientReply::value("changed"), "{nodes} nodes: {script}");
+        }
+        let appends = (1..=60).map(|key| format!("APPEND {{q}}{key} ."));
+        assert!(matches!(cluster.connect(0).transaction(appends).await, ClientReply::Value(_)), "{nodes} nodes");
+        cluster.indices().for_each(|node| cluster.cut_power(node, 0));
+        cluster.indices().for_each(|node| cluster.start(node));
+        cluster.until_in_sync().await;
+        cluster.indices().for_each(|node| cluster.node(node).local().memory.set_allowance_min(2 << 20));
+        assert_eq!(
+            lengths(&cluster, 0).await,
+            [ClientReply::value(&format!(":{}", (6 << 20) / 60 + 4))],
+            "{nodes} nodes"
+        );
+        assert!(ask(&cluster, 0, "TTL {q}60").await[1..].parse::<i64>().unwrap() > 0, "{nodes} nodes");
+        let overwrite = change_all("redis.call('SET', k, 'short')");
+        assert_eq!(cluster.connect(0).call(&overwrite).await, ClientReply::value("changed"), "{nodes} nodes");
+        assert_eq!(lengths(&cluster, 0).await, [ClientReply::value(":5")], "{nodes} nodes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn edits_take_effect_whole_or_not_at_all_when_their_proposer_dies() {
+    let mut outcomes = Vec::new();
+    for after_ms in (0..12).map(|steps| 5 + steps * 15) {
+        let cluster = start_with_backlog(setup(3), 60).await;
+        cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 5));
+        let script = change_all("redis.call('APPEND', k, '.')");
+        _ = tokio::time::timeout(Duration::from_millis(after_ms), ask(&cluster, 0, &script)).await;
+        cluster.crash(0);
+        for _ in 0..1000 {
+            cluster.sleep_ms(5).await;
+            let loaded = [1, 2].map(|node| cluster.node(node).replica().store.cold().loaded_bytes());
+            assert!(loaded.iter().all(|&bytes| bytes < 3 << 20), "{loaded:?} bytes are loaded after {after_ms} ms");
+        }
+        let is_decided = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
+        cluster.wait_until("it is settled", |_| is_decided(1) && is_decided(2)).await;
+        outcomes.push(lengths(&cluster, 1).await);
+    }
+    outcomes.dedup();
+    let all_with = |added: usize| vec![ClientReply::value(&format!(":{}", (6 << 20) / 60 + added))];
+    assert_eq!(outcomes, [all_with(0), all_with(1)]);
 }
 
 /// Its keys are many, or else only their values.

@@ -59,6 +59,7 @@ pub use changes::replay::{Replay, SnapshotCursor};
 pub use changes::watched_keys::watch_hash;
 pub use cold::ColdValues;
 pub use cold::copied::CopiedValue;
+pub use cold::edit::{Edit, EditedRecord};
 pub use cold::file::{ColdFile, Location};
 pub use cold::footprint::Footprint;
 pub use cold::stub::Stub;

@@ -32,6 +32,55 @@ fn ask(machine: &Machine, line: &str) -> String {
     format!("{:?}", machine.ask(0, &line.split(' ').collect::<Vec<_>>()))
 }
 
+/// A number from a node's INFO.
+fn figure(machine: &Machine, node: usize, name: &str) -> u64 {
+    let Reply::Bulk(info) = machine.ask(node, &["INFO", "memory", "persistence"]) else { panic!("no INFO") };
+    let info = String::from_utf8_lossy(&info);
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().parse().unwrap()
+}
+
+/// The script is that of a job queue which archives all its jobs.
+#[test]
+fn a_script_sets_a_field_in_more_hashes_than_fit_into_memory() {
+    const JOBS: usize = 1500;
+    const ARCHIVE_ALL: &str = "local ids = redis.call('LRANGE', KEYS[1], 0, -1)
+        for _, id in ipairs(ids) do
+            redis.call('ZADD', KEYS[2], 1, id)
+            redis.call('HSET', '{q}:t:' .. id, 'state', 'archived')
+        end
+        redis.call('DEL', KEYS[1])
+        return #ids";
+    let (options, message) = ("--maxmemory 16mb --cold-bytes-max 1gb", "m".repeat(132_000));
+    for count in [1, 3] {
+        let machine = Machine::new();
+        let mut nodes = vec![machine.first(options)];
+        nodes.extend((1..count).map(|node| machine.join(node, 0, options)));
+        (0..count).for_each(|node| machine.wait_for(node, &["READY"], "READY"));
+        run(machine.port(0), "status --wait stable 60").unwrap();
+        let mut client = RawClient::connect(machine.port(0));
+        for id in (0..JOBS).map(|id| id.to_string()) {
+            assert_eq!(
+                client.ask(&["HSET", &format!("{{q}}:t:{id}"), "msg", &message, "state", "pending"]),
+                Reply::Integer(2)
+            );
+            assert!(matches!(client.ask(&["RPUSH", "{q}:pending", &id]), Reply::Integer(_)));
+        }
+        let peaks = || (0..count).map(|node| figure(&machine, node, "used_memory_rss_peak")).collect::<Vec<_>>();
+        let before = peaks();
+
+        let reply = client.ask(&["EVAL", ARCHIVE_ALL, "2", "{q}:pending", "{q}:archived"]);
+
+        assert_eq!(reply, Reply::Integer(JOBS.try_into().unwrap()), "{count} nodes");
+        let after = peaks();
+        assert!(after.iter().zip(&before).all(|(after, before)| after - before < 75 << 20), "{before:?} to {after:?}");
+        let mut client = RawClient::connect(machine.port(count - 1));
+        for id in 0..JOBS {
+            let job = client.ask(&["HMGET", &format!("{{q}}:t:{id}"), "state", "msg"]);
+            assert!(job == Reply::Array(vec![Reply::bulk("archived"), Reply::bulk(&message)]), "job {id}");
+        }
+    }
+}
+
 #[test]
 fn they_are_switched_off_only_if_the_data_fit() {
     let machine = Machine::new();
@@ -83,15 +132,7 @@ fn a_snapshot_frees_the_files_before_it() {
         };
         open.filter(is_removed).filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
     };
-    let field = |name: &str| -> u64 {
-        let Reply::Bulk(info) = machine.ask(0, &["INFO", "memory", "persistence"]) else { panic!("no INFO") };
-        String::from_utf8_lossy(&info)
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-            .unwrap()
-            .parse()
-            .unwrap()
-    };
+    let field = |name| figure(&machine, 0, name);
     wait_until("the values have moved", || field("cold_bytes") > 17 << 20);
     assert!(removed_bytes() > 17 << 20);
     assert!(field("cold_spill_bytes") > 17 << 20);

@@ -15,7 +15,7 @@ use ringkv_base::pubsub::OwnedMessage;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::{TreeValue, Value, ValueRef, sharing};
 use ringkv_base::version::Version;
-use ringkv_store::StoredRecord;
+use ringkv_store::{EditedRecord, StoredRecord};
 use smallvec::SmallVec;
 
 pub use streamed::{HeldValue, StreamedReplies, StreamedReply};
@@ -99,6 +99,8 @@ pub enum Change {
         /// When it expires, if ever. A time in the past is as good as a delete.
         expires_at: Option<UnixMs>,
     },
+    /// The key's cold value is changed by a delta, and gets the expiry of this record. Only a slow transaction or script leaves this.
+    Edit(EditedRecord),
     /// The key keeps its value, which is not copied, and expires at this time, if ever.
     Expire(Option<UnixMs>),
     /// The key is deleted.
@@ -112,6 +114,7 @@ impl Change {
             Self::Put { expires_at: Some(at), .. } | Self::Expire(Some(at)) if at <= now => (None, None),
             Self::Expire(expires_at) => (before(), expires_at),
             Self::Put { value, expires_at } => (Some(value), expires_at),
+            Self::Edit(edited) => (edited.record().to_value_once(), edited.record().expires_at()),
             Self::Delete => (None, None),
         }
     }

@@ -37,7 +37,9 @@ impl EntryBuffer {
 
     /// Appends the entry that holds a whole record.
     pub(super) fn push_record(&mut self, record: &StoredRecord, reader: &mut ReadAhead) {
-        if let Some(stub) = record.stub() {
+        if let Some(whole) = record.without_edit() {
+            self.push_record(&whole, reader);
+        } else if let Some(stub) = record.stub() {
             head_of(record, stub.info().kind, stub.encoded_bytes()).encode(&mut self.tail);
             stub.copy_encoded(reader, &mut self.tail);
         } else if record.value_bytes() > PIECE_BYTES

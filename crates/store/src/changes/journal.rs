@@ -101,6 +101,14 @@ impl Journal {
     /// Notes any record but a short string of database 0.
     #[inline(never)]
     fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
+        if let Some((edit, before)) = record.edit().zip(before)
+            && edit.base().version() == before.version()
+        {
+            let body = Body::Delta { base: before.version(), delta: edit.delta() };
+            return self.change(|changes| {
+                encode_record(record.key(), record.version(), record.expires_at(), body, &mut changes.encoded);
+            });
+        }
         let bytes = match record.stub() {
             // A revert has brought it back. It is read later, and not under these locks.
             Some(stub) => stub.encoded_bytes().max(REFERENCED_BYTES_MIN),

@@ -14,7 +14,6 @@ use parking_lot::{Mutex, RwLock};
 use ringkv_base::config::EventClasses;
 use ringkv_base::pubsub::{KeyEvent, KeyState, Tracker, Tracking, Watchers};
 use ringkv_base::ring::{NodeNumber, Slot};
-use ringkv_base::value::fingerprint::fingerprint;
 use ringkv_base::version::Base;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -219,9 +218,7 @@ impl Observers {
 
     /// Tells the clients that track a key of its change, to `record` if that was a write.
     fn invalidate(&self, key: &[u8], record: Option<&StoredRecord>) {
-        let state = LazyCell::new(|| {
-            record.map(|new| KeyState { version: new.version(), content: fingerprint(new.value(), new.expires_at()) })
-        });
+        let state = LazyCell::new(|| record.map(|new| KeyState { version: new.version(), content: new.fingerprint() }));
         let present = self.present.load(Ordering::Relaxed);
         if present >= TRACKER {
             self.tracking.invalidate(key, || *state);

@@ -14,9 +14,9 @@ pub struct CopiedValue {
 }
 
 impl CopiedValue {
-    /// `None` unless the value of the record is cold.
+    /// `None` unless the value of the record is cold. The copy of an edit has other bytes than its stub points at.
     pub(crate) fn of(record: &StoredRecord) -> Option<Self> {
-        let checksum = record.stub()?.checksum();
+        let checksum = record.stub().filter(|stub| stub.edit().is_none())?.checksum();
         Some(Self { key: record.key().into(), version: record.version(), checksum })
     }
 

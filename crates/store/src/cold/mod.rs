@@ -5,6 +5,7 @@
 
 pub(super) mod at_once;
 pub(super) mod copied;
+pub(super) mod edit;
 pub(super) mod file;
 pub(super) mod footprint;
 pub(super) mod stub;

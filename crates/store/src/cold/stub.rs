@@ -1,5 +1,6 @@
 //! What stays in memory of a cold value, and how the value is loaded.
 
+use std::num::NonZeroU64;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,9 +9,12 @@ use parking_lot::Mutex;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::util::stopwatch::count_as_work;
+use ringkv_base::value::fingerprint::fingerprint;
 use ringkv_base::value::{Kind, Value, ValueInfo};
 use ringkv_base::version::Version;
+use triomphe::Arc;
 
+use super::edit::Edit;
 use super::file::{Location, ReadAhead};
 use crate::records::header::RecordHeader;
 use crate::records::memory::used_bytes;
@@ -25,6 +29,8 @@ pub struct Stub {
     /// Each snapshot changes it.
     location: Mutex<Location>,
     checksum: Checksum,
+    /// Set if the bytes on disk are only the base of the value.
+    edit: Option<Arc<Edit>>,
     value_bytes: u32,
     kind: Kind,
     is_tree: bool,
@@ -56,11 +62,30 @@ impl Stub {
             loaded: OnceLock::new(),
             location: Mutex::new(location),
             checksum,
+            edit: None,
             value_bytes: info.bytes.try_into().expect("a cold value has megabytes at most"),
             kind: info.kind,
             // A string comes back in one block, as it does after a restart.
             is_tree: info.is_tree && info.kind != Kind::String,
         }
+    }
+
+    /// Another stub of the same value, in which nothing is loaded.
+    pub(crate) fn duplicate(&self) -> Self {
+        let mut stub = Self::new(self.info(), self.location(), self.checksum);
+        stub.edit.clone_from(&self.edit);
+        stub
+    }
+
+    /// The stub of an edit of this value, whose result has this `info`.
+    pub(super) fn with_edit(&self, edit: Arc<Edit>, info: ValueInfo) -> Self {
+        let mut stub = Self::new(info, self.location(), self.checksum);
+        stub.edit = Some(edit);
+        stub
+    }
+
+    pub(super) fn edit(&self) -> Option<&Arc<Edit>> {
+        self.edit.as_ref()
     }
 
     /// The type, size and form of the value.
@@ -102,15 +127,16 @@ impl Stub {
 
     /// The same, unless that would have to wait for the device. Returns whether the value is loaded.
     pub fn load_if_cached(&self) -> bool {
-        self.loaded.get().is_some() || {
-            let (location, mut encoded) = (self.location(), vec![0; self.encoded_bytes()]);
-            let is_cached = location.file.file.read_cached(location.offset, &mut encoded);
-            if is_cached {
-                self.check(&location, &encoded);
-                self.keep(self.decode(encoded));
+        self.loaded.get().is_some()
+            || self.edit.is_none() && {
+                let (location, mut encoded) = (self.location(), vec![0; self.encoded_bytes()]);
+                let is_cached = location.file.file.read_cached(location.offset, &mut encoded);
+                if is_cached {
+                    self.check(&location, &encoded);
+                    self.keep(self.decode(encoded));
+                }
+                is_cached
             }
-            is_cached
-        }
     }
 
     /// Has the device begin to read the value.
@@ -121,6 +147,10 @@ impl Stub {
 
     /// Reads the value, and does not keep it. It blocks.
     pub(crate) fn read(&self) -> StoredRecord {
+        if let Some(edit) = &self.edit {
+            let (_, value) = edit.read();
+            return without_key(&value);
+        }
         let mut encoded = Vec::new();
         self.copy_encoded(&mut ReadAhead::default(), &mut encoded);
         self.decode(encoded)
@@ -171,7 +201,7 @@ impl Stub {
             Kind::String => encoded.into(),
             _ => Value::decode_collection(encoded.into()).unwrap_or_else(|error| self.location().stop_node(&error)),
         };
-        StoredRecord::detached(Record::new(b"", Some(NewValue::from(&value)), None), Version::default())
+        without_key(&value)
     }
 
     /// Two threads may read the same value. The second drops its copy, so that neither waits for the other's disk.
@@ -184,6 +214,11 @@ impl Stub {
             content
         })
     }
+}
+
+/// The record in which a stub keeps its loaded value.
+fn without_key(value: &Value) -> StoredRecord {
+    StoredRecord::detached(Record::new(b"", Some(NewValue::from(value)), None), Version::default())
 }
 
 impl Drop for Stub {
@@ -205,9 +240,15 @@ impl StoredRecord {
     /// sweep frees only the values of records that are still in the store.
     pub(crate) fn clone_unloaded(&self) -> Self {
         match self.stub() {
-            Some(stub) if !is_on(Mutation::SnapshotKeepsLoadedValue) => self.to_stub(stub.location(), stub.checksum),
+            Some(stub) if !is_on(Mutation::SnapshotKeepsLoadedValue) => self.with_stub(stub.duplicate()),
             _ => self.clone(),
         }
+    }
+
+    /// As [`Self::clone_unloaded`], for an owner that has the record already.
+    #[inline]
+    pub(crate) fn into_unloaded(self) -> Self {
+        if self.stub().is_some_and(|stub| stub.loaded().is_some()) { self.clone_unloaded() } else { self }
     }
 
     /// The type, size and form of its value, which never take a read. `None` if this is a tombstone.
@@ -234,5 +275,12 @@ impl StoredRecord {
     #[must_use]
     pub fn to_value_once(&self) -> Option<Value> {
         self.unloaded().map_or_else(|| self.to_value(), |stub| stub.read().to_value())
+    }
+
+    /// The fingerprint of its value and expiry. A cold value does not stay loaded.
+    #[must_use]
+    pub fn fingerprint(&self) -> Option<NonZeroU64> {
+        let copy = self.unloaded().map(Stub::read);
+        fingerprint(copy.as_ref().unwrap_or(self).value(), self.expires_at())
     }
 }

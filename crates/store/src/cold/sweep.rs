@@ -256,22 +256,22 @@ fn move_values(store: &LocalKvStore, spill: &Arc<ColdFile>, records: Vec<(Slot, 
     if present.as_ref().is_some_and(|present| Arc::ptr_eq(present, spill)) {
         cold.spill_bytes.store(end, Relaxed);
         for ((slot, record), (offset, checksum)) in records.into_iter().zip(written) {
-            exchange(store, slot, &record, Location { file: Arc::clone(spill), offset }, checksum);
+            exchange(store, slot, &record, || record.to_stub(Location { file: Arc::clone(spill), offset }, checksum));
         }
     }
     Ok(())
 }
 
-/// Puts a stub in the place of `record`, if that is still the newest of its key. This is no change, so no observer is told.
-fn exchange(store: &LocalKvStore, slot: Slot, record: &StoredRecord, location: Location, checksum: Checksum) {
+/// Puts another form of `record` in its place, if it is still the newest of its key. This is no change, so no observer is told.
+pub(super) fn exchange(store: &LocalKvStore, slot: Slot, record: &StoredRecord, make: impl FnOnce() -> StoredRecord) {
     let SlotTable { records, extras, .. } = &mut *store.slots[slot.as_usize()].lock();
     let Some(newest) = records.find_mut(store.hashed(record.key())) else { return };
     if newest.address() == record.address() || is_on(Mutation::MoveOverwritesNewer) {
-        let stub = record.to_stub(location, checksum);
+        let replacement = make();
         if let Some(usage) = extras.usage() {
             usage.remove(newest);
-            usage.add(&stub);
+            usage.add(&replacement);
         }
-        *newest = stub;
+        *newest = replacement;
     }
 }

@@ -17,6 +17,7 @@ use super::field_times;
 use super::record::{StoredRecord, arriving};
 use super::slot_table::SlotTable;
 use crate::LocalKvStore;
+use crate::cold::edit::Edit;
 use crate::outcome::{Prior, WriteResult};
 
 /// A record to be stored.
@@ -33,6 +34,8 @@ pub enum NewValue<'a> {
     Flat(&'a [u8]),
     /// A large collection or a string in pages, which is shared.
     Tree(&'a Arc<TreeValue>),
+    /// A cold value with a delta, which stays on the disk.
+    Edited(&'a triomphe::Arc<Edit>),
 }
 
 impl<'a> From<&'a Value> for NewValue<'a> {
@@ -67,6 +70,7 @@ pub(crate) fn build_record(
             field_times::build_record(record.with_value(hash), make)
         }
         Some(NewValue::Tree(tree)) => make(record.with_value(None)).with_external_value(Value::Tree(Arc::clone(tree))),
+        Some(NewValue::Edited(edit)) => make(record.with_value(None)).with_stub(Edit::to_stub(edit)),
     }
 }
 

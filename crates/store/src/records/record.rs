@@ -22,7 +22,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::prefetch::prefetch;
-use ringkv_base::value::{TreeValue, Value, ValueRef};
+use ringkv_base::value::{Kind, TreeValue, Value, ValueRef};
 use ringkv_base::version::Version;
 use triomphe::{Arc, HeaderSliceWithLengthProtected, ThinArc};
 
@@ -209,6 +209,9 @@ impl StoredRecord {
         let inline = (!self.is_tombstone()).then(|| &self.0.slice[self.header().key_end()..]);
         let content = Record { key: self.key(), value: inline, expires_at: self.time() };
         match self.external_value() {
+            None if let Some(stub) = self.stub() => {
+                Self::with_flags(content, version, self.history()).with_stub(stub.duplicate())
+            }
             None if self.has_flag(COLLECTION) => Self::with_flags(content, version, self.history()).into_flat(),
             None => Self::with_flags(content, version, self.history()),
             Some(value) => Self::with_flags(content, version, self.history()).with_external_value(value.clone()),
@@ -284,9 +287,14 @@ impl StoredRecord {
 
     /// The same record, with its value at this location.
     pub(crate) fn to_stub(&self, location: Location, checksum: Checksum) -> Self {
-        let mut stub = Stub::new(self.info().expect("no tombstone is cold"), location, checksum);
+        self.with_stub(Stub::new(self.info().expect("no tombstone is cold"), location, checksum))
+    }
+
+    /// A record with the same key, version and expiry, and the value of this stub.
+    pub(crate) fn with_stub(&self, mut stub: Stub) -> Self {
         let header = self.header();
-        stub.header = RecordHeader { flags: AtomicU8::new(self.flags()), ..*header };
+        let kind = if stub.info().kind == Kind::String { 0 } else { COLLECTION };
+        stub.header = RecordHeader { flags: AtomicU8::new(self.flags() & !TOMBSTONE | kind), ..*header };
         Self(ThinArc::from_header_and_slice(BlockHeader::Stub(Box::new(stub)), &self.0.slice[..header.key_end()]))
     }
 

@@ -128,7 +128,7 @@ impl PendingWrites {
                 hash,
                 version: new.version,
                 arrived_at: context.now,
-                undo,
+                undo: undo.map(StoredRecord::into_unloaded),
                 committed: !new.is_uncommitted,
                 was_newest: new.is_newest,
                 is_update: false,

@@ -27,7 +27,7 @@ impl Unloaded {
     /// A thread that serves clients loads no more than this for one request.
     pub const QUICK_BYTES_MAX: usize = 256 << 10;
     /// Several requests share a load of up to this size. Such a load is never refused.
-    const SHARED_BYTES_MAX: usize = 2 << 20;
+    pub const SHARED_BYTES_MAX: usize = 2 << 20;
 
     /// Adds the value of a key, if it has to be read from the disk.
     #[inline]

@@ -134,6 +134,7 @@ impl EventList<'_, '_> {
     pub(crate) fn expiry(change: &Change) -> Option<UnixMs> {
         match *change {
             Change::Put { expires_at, .. } | Change::Expire(expires_at) => expires_at,
+            Change::Edit(ref edited) => edited.record().expires_at(),
             Change::Delete => None,
         }
     }

@@ -273,7 +273,7 @@ fn referred_bytes(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> usize {
     };
     let values = update.changes.iter().filter_map(|(_, change)| match change {
         Change::Put { value, .. } => Some(value),
-        Change::Expire(_) | Change::Delete => None,
+        Change::Edit(_) | Change::Expire(_) | Change::Delete => None,
     });
     values.filter(is_referred).map(|value| value.as_ref().byte_len()).sum()
 }
@@ -287,7 +287,7 @@ fn key_at<'a>(position: usize, update: &'a UpdateContext<'_>, scope: &RunScope<'
 #[inline(never)]
 fn check_placement(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> Result<(), CommandError> {
     let tagging = &scope.replica.topology.tagging;
-    let written = update.changes.iter().filter(|(_, change)| matches!(change, Change::Put { .. }));
+    let written = update.changes.iter().filter(|(_, change)| matches!(change, Change::Put { .. } | Change::Edit(_)));
     let written = written.map(|(position, _)| key_at(*position, update, scope));
     let mut misplaced = written.clone().filter(|key| tagging.rules.is_misplaced(key)).peekable();
     if tagging.changes == 0 || misplaced.peek().is_none() {

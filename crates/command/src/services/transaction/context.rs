@@ -276,6 +276,9 @@ impl<'a> TransactionContext<'a> {
         if self.tagging.former.is_some() {
             self.keep_former_keys();
         }
+        if self.has_cold_values {
+            self.free_copies();
+        }
         let is_stopped = self.is_stopped();
         if !is_stopped {
             update.shared_bytes = self.shared_bytes;

@@ -7,7 +7,8 @@ use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::wire::{Reader, put_bytes};
 use ringkv_base::value::{Value, ValueRef};
-use ringkv_store::StoredRecord;
+use ringkv_base::version::Version;
+use ringkv_store::{Edit, StoredRecord};
 use triomphe::{Arc, ThinArc};
 
 use crate::handler::Owner;
@@ -60,9 +61,14 @@ impl SharedContent {
         }
     }
 
-    /// The size of the value; 0 without one.
+    /// The size of the value; 0 without one. This never reads one from the disk.
     pub(in crate::coordinator::update) fn byte_len(&self) -> usize {
-        self.value().map_or(0, ValueRef::byte_len)
+        if let Self::Record(record) = self { record.value_bytes() } else { self.value().map_or(0, ValueRef::byte_len) }
+    }
+
+    /// The expiry of the value, if it has one. This never reads the value from the disk.
+    pub(in crate::coordinator::update) fn expires_at(&self) -> Option<UnixMs> {
+        if let Self::Record(record) = self { record.expires_at() } else { self.get().1 }
     }
 
     /// The value and its expiry, unless it has expired.
@@ -91,6 +97,14 @@ impl SharedContent {
     #[inline]
     pub(in crate::coordinator::update) fn cold_record(&self) -> Option<&StoredRecord> {
         if let Self::Record(record) = self { record.stub().map(|_| record) } else { None }
+    }
+
+    /// Its record and its value, if that is an edit of the record with this version.
+    #[inline]
+    pub(in crate::coordinator::update) fn edit_of(&self, base: Version) -> Option<(&StoredRecord, &Edit)> {
+        let record = self.cold_record()?;
+        let edit = record.edit().filter(|edit| edit.base().version() == base)?;
+        Some((record, edit))
     }
 
     #[cold]

@@ -17,6 +17,7 @@ use super::guesses::Guesses;
 use super::time_readings::TimeReadings;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::request::{Action, Keys, Traits};
+use crate::coordinator::update::two_rounds::proposal::base_lasts;
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::node::Node;
@@ -128,6 +129,20 @@ impl<'a> RunScope<'a> {
             return true;
         }
         replica.is_large_value(bytes) && ClusterView::of(replica).allows_references(slots)
+    }
+
+    /// Whether edits can be written without having all their values in memory at once.
+    #[must_use]
+    pub fn may_write_edits(&self) -> bool {
+        let replica = self.replica;
+        let writes_in_parts = replica.topology.is_unreplicated() || ClusterView::of(replica).allows_commit_records();
+        writes_in_parts && !replica.store.cold().has_failed()
+    }
+
+    /// Whether a delta may stand for a value with this expiry that is made from the cold record `base`.
+    #[must_use]
+    pub fn may_record_delta(&self, base: &StoredRecord, expires_at: Option<UnixMs>, now: UnixMs) -> bool {
+        self.replica.topology.is_unreplicated() || base_lasts(base.value_bytes(), base.expires_at(), expires_at, now)
     }
 }
 

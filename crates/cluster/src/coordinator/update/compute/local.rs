@@ -47,8 +47,13 @@ pub enum LocalResult {
 /// How one run has ended.
 enum Run {
     Ended(LocalResult),
-    /// It was carried out, and its reply has to wait for its messages.
-    Publishing,
+    /// It was carried out, and its reply has to wait for what is left to do without the locks.
+    Finishing {
+        /// Whether its messages have to arrive at other nodes.
+        is_publishing: bool,
+        /// The keys that it has stored as edits.
+        edited: Vec<Box<[u8]>>,
+    },
     /// It has had no effect, and may be repeated.
     Dropped(RunResult),
 }
@@ -153,8 +158,11 @@ impl UpdateEngine {
             };
             let mut dropped = match ran {
                 Run::Ended(LocalResult::Done) => return LocalResult::Done,
-                Run::Publishing => {
-                    block_on(self.coordinator.arrival_of_messages());
+                Run::Finishing { is_publishing, edited } => {
+                    if is_publishing {
+                        block_on(self.coordinator.arrival_of_messages());
+                    }
+                    self.replace_edits(&edited);
                     return LocalResult::Done;
                 }
                 Run::Ended(failure) => {
@@ -187,6 +195,14 @@ impl UpdateEngine {
         }
         let error = QuorumError::Reverted { acks: 0, needed: 1, reason: Some(CONTENDED.to_owned()) };
         LocalResult::Failed(Box::new(failed(&error, Reason::Contended)))
+    }
+
+    /// Replaces the edits of these keys by their values, no faster than other values move to the disk. It blocks.
+    fn replace_edits(&self, keys: &[Box<[u8]>]) {
+        for key in keys {
+            block_on(self.coordinator.node.memory.wait_for_cooling(false));
+            self.replica.store.replace_edit(key);
+        }
     }
 
     /// Whether it is a transaction or a script whose cold values are too many to be read before it runs.
@@ -284,31 +300,38 @@ impl UpdateEngine {
         if must_wait && !may_block {
             return Run::Ended(LocalResult::NotHere);
         }
+        let mut edited = Vec::new();
         editor.atomically(|editor| {
             for (key, change) in &result.changes {
                 self.write_change(keys[*key], change, editor, now);
-                // The store sees no change in a key that the run has both made and deleted.
-                if matches!(change, Change::Delete) {
-                    self.replica.store.observers().note_for_watches(keys[*key]);
+                match change {
+                    // The store sees no change in a key that the run has both made and deleted.
+                    Change::Delete => self.replica.store.observers().note_for_watches(keys[*key]),
+                    Change::Edit(_) => edited.push(keys[*key].into()),
+                    Change::Put { .. } | Change::Expire(_) => {}
                 }
             }
         });
         self.coordinator.publish_all(&result.messages);
-        if must_wait { Run::Publishing } else { Run::Ended(LocalResult::Done) }
+        if must_wait || !edited.is_empty() {
+            return Run::Finishing { is_publishing: must_wait, edited };
+        }
+        Run::Ended(LocalResult::Done)
     }
 
     #[inline]
     fn write_change(&self, key: &[u8], change: &Change, editor: &mut impl KeyEditor, now: UnixMs) {
         let kept;
         let (value, expires_at) = match change {
-            Change::Put { value, expires_at } => (Some(value), *expires_at),
+            Change::Put { value, expires_at } => (Some(NewValue::from(value)), *expires_at),
+            Change::Edit(edited) => (Some(NewValue::Edited(edited.edit())), edited.record().expires_at()),
             Change::Expire(expires_at) => {
                 kept = editor.look_up(key).live().and_then(StoredRecord::to_value);
-                (kept.as_ref(), *expires_at)
+                (kept.as_ref().map(NewValue::from), *expires_at)
             }
             Change::Delete => (None, None),
         };
-        editor.stamp_and_write(Record::new(key, value.map(NewValue::from), expires_at), |newest: Version| {
+        editor.stamp_and_write(Record::new(key, value, expires_at), |newest: Version| {
             self.coordinator.stamp_above(newest, now)
         });
     }

@@ -76,8 +76,10 @@ impl WorkingCopy {
 
     pub(in crate::coordinator::update) fn apply(&mut self, change: Change, now: UnixMs) {
         let stays_on_disk = |at| self.content.cold_record().is_some_and(|record| record.expires_at() == at);
-        if !matches!(change, Change::Expire(at) if stays_on_disk(at)) {
-            self.content = change.apply(|| std::mem::take(&mut self.content).into_owned().0, now).into();
+        match change {
+            Change::Expire(at) if stays_on_disk(at) => {}
+            Change::Edit(edited) => self.content = SharedContent::Record(edited.record().clone()),
+            _ => self.content = change.apply(|| std::mem::take(&mut self.content).into_owned().0, now).into(),
         }
         self.is_changed = true;
     }

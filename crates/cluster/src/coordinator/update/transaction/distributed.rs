@@ -135,12 +135,11 @@ impl DistributedWrites {
         self.single = writes;
         async move {
             if self.single.is_empty() {
-                self.delete_records(coordinator).await
-            } else if self.write_keys(coordinator).await {
-                Ok(Some(self))
-            } else {
-                Err(unfinished(coordinator))
+                return self.delete_records(coordinator).await;
             }
+            // The values of earlier parts may have to make room.
+            coordinator.node.memory.wait_for_cooling(true).await;
+            if self.write_keys(coordinator).await { Ok(Some(self)) } else { Err(unfinished(coordinator)) }
         }
     }
 

@@ -1,15 +1,23 @@
 //! The memory of the cold values that a run reads by itself.
 //!
-//! A slow run frees those that it has only read as it goes on. So a script can go through more values than fit into memory.
+//! A slow run frees them as it goes on, and keeps only the deltas of those that it has changed (`store/cold/edit.rs`).
+//! So a script can go through more values than fit into memory.
 
 use ringkv_base::memory::job::{self, Use};
 use ringkv_base::ring::Slot;
+use ringkv_cluster::handler::Change;
 use ringkv_cluster::node::Unloaded;
+use ringkv_store::{Edit, StoredRecord};
 
 use crate::catalog::spec::{CommandSpec, Flags};
 
 use super::TransactionContext;
 use super::working_copies::{ColdState, WorkingCopy};
+
+/// A run reads its values again until it has read so many times their size. From then on, it keeps those that it comes back to.
+const PASSES_MAX: usize = 4;
+/// A delta is also in the commit record, or in the log.
+const DELTA_COPIES: usize = 2;
 
 /// What a command needs of the values of its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,7 +26,9 @@ pub(super) enum Access {
     Skip,
     /// Their content, while it runs.
     Read,
-    /// Their content until the update has ended, as the bases of its changes.
+    /// Their content while it runs, and afterwards as the bases of its changes.
+    Change,
+    /// Their content until the update has ended.
     Keep,
 }
 
@@ -31,6 +41,16 @@ pub(super) struct ColdValues {
     copied_bytes: usize,
     /// The size of the values that it has skipped or freed.
     passed_bytes: usize,
+    /// The size of all copies that it has made, and of the different values among these.
+    read_bytes: usize,
+    distinct_bytes: usize,
+}
+
+impl ColdValues {
+    /// Whether a value of this size may be read once more. A script that goes back and forth between large values would never end.
+    fn may_read_again(&self, bytes: usize) -> bool {
+        self.read_bytes + bytes <= PASSES_MAX * self.distinct_bytes
+    }
 }
 
 impl TransactionContext<'_> {
@@ -40,15 +60,21 @@ impl TransactionContext<'_> {
         self.has_cold_values.then(|| match spec.flags.contains(Flags::READONLY) {
             _ if spec.passes_over_values() => Access::Skip,
             true => Access::Read,
-            false => Access::Keep,
+            false => Access::Change,
         })
     }
 
     /// Makes room for the cold values of the keys at these positions. False if they are too much, which stops the run.
     #[cold]
     pub(super) fn admit_cold_values(&mut self, positions: &[usize], access: Access) -> bool {
-        if access == Access::Read {
-            self.free_copies_before(positions);
+        let access = match access {
+            // Most scripts change few values, and these are better not read twice.
+            Access::Change if self.cold.kept_bytes < Unloaded::QUICK_BYTES_MAX || !self.may_edit() => Access::Keep,
+            Access::Change => Access::Read,
+            Access::Skip | Access::Read | Access::Keep => access,
+        };
+        if access == Access::Read && self.need_room_for_copy(positions) {
+            self.free_copies();
         }
         let (mut has_unloaded, earlier_copies) = (false, self.cold.copied.len());
         for &position in positions {
@@ -59,13 +85,16 @@ impl TransactionContext<'_> {
             match (if self.may_free(copy.name()) { access } else { Access::Keep }, copy.cold) {
                 (Access::Skip, ColdState::Unread) => self.cold.passed_bytes += bytes,
                 (Access::Skip, _) | (Access::Read, ColdState::Copied) | (_, ColdState::Kept) => {}
-                (Access::Read, ColdState::Unread) => {
+                (Access::Read, state) if state == ColdState::Unread || self.cold.may_read_again(bytes) => {
                     self.keys[position].cold = ColdState::Copied;
                     self.cold.copied.push(position);
                     self.cold.copied_bytes += bytes;
+                    self.cold.read_bytes += bytes;
+                    if state == ColdState::Unread {
+                        self.cold.distinct_bytes += bytes;
+                    }
                 }
-                // A script that goes back and forth between large values would otherwise read them again and again.
-                (Access::Read, ColdState::Freed) | (Access::Keep, _) => {
+                (Access::Read | Access::Change | Access::Keep, _) => {
                     self.keys[position].free_copy();
                     self.keys[position].cold = ColdState::Kept;
                     self.cold.kept_bytes += bytes;
@@ -81,20 +110,63 @@ impl TransactionContext<'_> {
         };
         if fits {
             self.cold.copied[earlier_copies..].iter().for_each(|&position| self.keys[position].read_copy(self.now));
+            if access != Access::Skip {
+                for &position in positions {
+                    self.keys[position].change_from_edit(self.now);
+                }
+            }
         } else {
             self.time_out();
         }
         fits
     }
 
-    /// Frees the copies of earlier commands if they are more than a quick run may have, and these keys need a further one.
-    fn free_copies_before(&mut self, positions: &[usize]) {
-        let is_unread = |copy: &WorkingCopy<'_>| copy.cold == ColdState::Unread && copy.cold_record(self.now).is_some();
-        if self.cold.copied_bytes > Unloaded::QUICK_BYTES_MAX && positions.iter().any(|&key| is_unread(&self.keys[key]))
-        {
-            self.cold.copied.drain(..).for_each(|position| self.keys[position].free_copy());
-            self.cold.passed_bytes += std::mem::take(&mut self.cold.copied_bytes);
+    /// Whether the copies of earlier commands are more than a quick run may have, and the keys at these positions need a further one.
+    fn need_room_for_copy(&self, positions: &[usize]) -> bool {
+        let needs_copy = |copy: &WorkingCopy<'_>| {
+            matches!(copy.cold, ColdState::Unread | ColdState::Freed) && copy.cold_record(self.now).is_some()
+        };
+        self.cold.copied_bytes > Unloaded::QUICK_BYTES_MAX && positions.iter().any(|&key| needs_copy(&self.keys[key]))
+    }
+
+    /// Frees the copies, except those that a change still needs.
+    #[cold]
+    pub(super) fn free_copies(&mut self) {
+        for position in std::mem::take(&mut self.cold.copied) {
+            if self.keys[position].cold != ColdState::Copied {
+                continue;
+            }
+            if let Some(bytes) = self.shrink_change(position) {
+                self.cold.kept_bytes += bytes;
+                self.keys[position].free_copy();
+            } else {
+                let copy = &mut self.keys[position];
+                self.cold.kept_bytes += copy.cold_record(self.now).map_or(0, StoredRecord::value_bytes);
+                copy.cold = ColdState::Kept;
+            }
         }
+        self.cold.passed_bytes += std::mem::take(&mut self.cold.copied_bytes);
+    }
+
+    /// Makes the change of a key independent of the copy of its value, and returns the memory that it still takes. `None` if it cannot.
+    fn shrink_change(&mut self, position: usize) -> Option<usize> {
+        let copy = &mut self.keys[position];
+        let expires_at = match &copy.change {
+            None | Some(Change::Delete | Change::Edit(_)) => return Some(0),
+            Some(Change::Put { value, .. }) if value.as_ref().byte_len() < Edit::BASE_BYTES_MIN => {
+                return Some(value.as_ref().byte_len());
+            }
+            Some(Change::Put { expires_at, .. } | Change::Expire(expires_at)) => *expires_at,
+        };
+        if !self.scope?.may_record_delta(copy.cold_record(self.now)?, expires_at, self.now) {
+            return None;
+        }
+        Some(DELTA_COPIES * copy.change_to_edit(self.now)?)
+    }
+
+    /// Whether the run may leave edits. While the rules for hash tags change, one change may be given to two keys.
+    fn may_edit(&self) -> bool {
+        self.tagging.former.is_none() && self.scope.is_some_and(|scope| scope.may_write_edits())
     }
 
     /// Whether the update needs no memory for a value that its commands no longer look at.

@@ -10,7 +10,7 @@ use ringkv_cluster::handler::CurrentValue;
 use ringkv_cluster::node::Memory;
 use ringkv_store::{StoredRecord, key_memory};
 
-use super::working_copies::WorkingCopy;
+use super::working_copies::{ColdState, WorkingCopy};
 
 /// A run that only measures its changes drops them whenever they have added so much.
 const MEASURED_BYTES_MAX: usize = 2 << 20;
@@ -39,8 +39,11 @@ impl<'a> Growth<'a> {
         };
         if is_first {
             self.before += match copy.cold_record(now).and_then(StoredRecord::unloaded) {
-                Some(stub) => key_memory(copy.name().len(), ValueRef::String(b""), false) + stub.info().bytes,
-                None => size(copy.before(now)) as usize,
+                Some(stub) if copy.cold != ColdState::Copied => {
+                    key_memory(copy.name().len(), ValueRef::String(b""), false) + stub.info().bytes
+                }
+                // A value in memory takes more than its length, both before and after the change.
+                Some(_) | None => size(copy.before(now)) as usize,
             };
         }
         let counted = size(copy.current(now));

@@ -12,7 +12,7 @@ use ringkv_base::value::fingerprint::fingerprint;
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::GroupKey;
 use ringkv_cluster::handler::{Change, CurrentValue};
-use ringkv_store::StoredRecord;
+use ringkv_store::{EditedRecord, StoredRecord};
 
 /// Up to so many keys are searched one by one, which takes less than hashing them.
 const FEW_KEYS: usize = 16;
@@ -236,6 +236,34 @@ impl WorkingCopy<'_> {
         }
     }
 
+    /// Turns the change of that value into an edit, if it can be one, and returns the size of its delta.
+    pub(super) fn change_to_edit(&mut self, now: UnixMs) -> Option<usize> {
+        let after = self.current(now)?;
+        let edited = EditedRecord::new(self.cold_record(now)?, self.before(now)?.value, after.value, after.expires_at)?;
+        let delta_bytes = edited.edit().delta().len();
+        self.change = Some(Change::Edit(edited));
+        Some(delta_bytes)
+    }
+
+    /// Turns an edit back into a value, which commands can change further.
+    pub(super) fn change_from_edit(&mut self, now: UnixMs) {
+        if let Some(Change::Edit(edited)) = &self.change
+            && let Some(before) = self.before(now)
+        {
+            let value = edited.edit().apply(before.value);
+            self.change = Some(Change::Put { value, expires_at: edited.record().expires_at() });
+        }
+    }
+
+    /// The record of its present value, if that is a cold one or an edit.
+    fn unread_record(&self, now: UnixMs) -> Option<&StoredRecord> {
+        match &self.change {
+            None => self.cold_record(now),
+            Some(Change::Edit(edited)) => Some(edited.record()),
+            Some(Change::Put { .. } | Change::Expire(_) | Change::Delete) => None,
+        }
+    }
+
     /// Whether a command has given it a value.
     pub(super) fn has_new_value(&self) -> bool {
         self.was_put
@@ -244,21 +272,25 @@ impl WorkingCopy<'_> {
     /// Whether it has a value now.
     #[inline]
     pub(super) fn exists(&self, now: UnixMs) -> bool {
-        if self.change.is_none() { self.version_before(now).is_some() } else { self.current(now).is_some() }
+        match self.change {
+            None => self.version_before(now).is_some(),
+            Some(Change::Edit(_)) => true,
+            Some(Change::Put { .. } | Change::Expire(_) | Change::Delete) => self.current(now).is_some(),
+        }
     }
 
     /// The type of that value.
     pub(super) fn kind(&self, now: UnixMs) -> Option<Kind> {
-        match (&self.change, self.cold_record(now)) {
-            (None, Some(record)) => Some(record.info()?.kind),
-            _ => Some(self.current(now)?.value.kind()),
+        match self.unread_record(now) {
+            Some(record) => Some(record.info()?.kind),
+            None => Some(self.current(now)?.value.kind()),
         }
     }
 
     /// As [`Self::current`], for a command that ignores values. An empty one stands for a cold one.
     #[cold]
     pub(super) fn current_unread(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
-        let (None, Some(record)) = (&self.change, self.cold_record(now)) else { return self.current(now) };
+        let Some(record) = self.unread_record(now) else { return self.current(now) };
         Some(CurrentValue::placeholder(record.expires_at(), self.version_before(now)?))
     }
 
@@ -271,6 +303,9 @@ impl WorkingCopy<'_> {
             }
             &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
                 self.before(now).map(|before| CurrentValue { expires_at, ..before })
+            }
+            Some(Change::Edit(edited)) => {
+                Some(CurrentValue { version: self.version_before(now)?, ..CurrentValue::of(edited.record())? })
             }
             Some(_) => None,
         }
@@ -292,8 +327,13 @@ impl WorkingCopy<'_> {
         let (before, mut accesses) = (self.version_before(now), self.reads);
         accesses.set(Accesses::CHANGED, self.change.is_some());
         let is_written = self.change.is_some() && (before.is_some() || self.was_put);
-        let after = if is_written { self.current(now) } else { None };
-        let content = || fingerprint(after.map(|after| after.value), after.and_then(|after| after.expires_at));
+        let content = || {
+            if let Some(Change::Edit(edited)) = &self.change {
+                return edited.record().fingerprint();
+            }
+            let after = self.current(now);
+            fingerprint(after.map(|after| after.value), after.and_then(|after| after.expires_at))
+        };
         (!accesses.is_empty()).then(|| KeyUse {
             key: self.name().to_vec().into(),
             accesses,

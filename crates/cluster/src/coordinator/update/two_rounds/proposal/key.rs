@@ -11,7 +11,7 @@ use triomphe::Arc;
 
 use super::context::StepContext;
 use super::references::Source;
-use crate::coordinator::update::compute::content::SharedContent;
+use crate::coordinator::update::compute::content::{KeyContent, SharedContent};
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::{LONG_BYTES, PrepareFlags, PrepareOptions, PreparedKey};
 use crate::coordinator::{Completion, Outcome, QuorumError};
@@ -201,10 +201,12 @@ impl ProposalKey {
     }
 
     /// Gives a key that was read another content. A long value that was shown is kept, as the base of a delta.
+    /// A cold one is not read for an edit, which has it already, nor for a short value.
     pub(super) fn set_content(&mut self, new: SharedContent) {
         let KeyState::Seen { prepared, content } = &mut self.state else { return };
         let old = std::mem::replace(content, new);
-        let stays_on_disk = self.is_settled_alone && old.cold_record().is_some();
+        let needs_no_base = || content.edit_of(self.shown).is_some() || content.byte_len() < LONG_BYTES;
+        let stays_on_disk = old.cold_record().is_some() && (self.is_settled_alone || needs_no_base());
         let may_be_delta =
             self.flags.needs_value && !stays_on_disk && content.value().is_some() && old.byte_len() >= LONG_BYTES;
         if std::mem::take(&mut self.is_compact) && may_be_delta {
@@ -212,6 +214,25 @@ impl ProposalKey {
             Arc::make_mut(prepared).newest =
                 Some(ReadRecord { version: self.shown, expires_at, value: value.map(ReadValue::Whole) });
         }
+    }
+
+    /// If its `content` is an edit: reads the new value, and adds the old one to what its prepare has shown. It blocks.
+    pub(super) fn read_edit(
+        &self,
+        prepared: &PreparedKey,
+        content: &SharedContent,
+    ) -> Option<(PreparedKey, KeyContent)> {
+        let (record, edit) = content.edit_of(self.shown)?;
+        let (before, after) = edit.read();
+        let value = Some(ReadValue::Whole(before));
+        let newest = Some(ReadRecord { version: self.shown, expires_at: edit.base().expires_at(), value });
+        Some((PreparedKey { newest, ..prepared.clone() }, (Some(after), record.expires_at())))
+    }
+
+    /// How much memory the write of this key takes that it does not have yet.
+    pub(super) fn unread_bytes(&self) -> usize {
+        let KeyState::Seen { content, .. } = &self.state else { return 0 };
+        content.cold_record().map_or(0, StoredRecord::value_bytes)
     }
 
     /// Whether the key has changed, too few replicas have its record, or it is to be written again.
@@ -242,9 +263,13 @@ impl ProposalKey {
         let copies_base = !settles || self.is_settled_alone || is_on(Mutation::SettlingCopiesBases);
         let is_large = |bytes| context.host.is_large_value(bytes);
         let named = (self.slot, self.name.clone(), self.shown);
-        let content = content.into_owned();
+        let read = self.read_edit(&prepared, &content);
+        let (prepared, content) = match &read {
+            Some((prepared, content)) => (prepared, content.clone()),
+            None => (&*prepared, content.into_owned()),
+        };
         let reference = sources.iter().find_map(|source| source.reference_for(&self.name, content.0.as_ref()?));
-        KeyWrite::new(&context.cluster, named, (content, reference), &prepared, (may_block, copies_base), is_large)
+        KeyWrite::new(&context.cluster, named, (content, reference), prepared, (may_block, copies_base), is_large)
     }
 
     /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.

@@ -14,10 +14,11 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::Value;
 use ringkv_peer::{Payload, ReadRecord, ReadValue};
+use ringkv_store::{EditedRecord, StoredRecord};
 use triomphe::Arc;
 
 use super::{KeyState, ProposalKey, Settlement};
-use crate::coordinator::update::compute::content::KeyContent;
+use crate::coordinator::update::compute::content::{KeyContent, SharedContent};
 use crate::coordinator::update::transaction::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::two_rounds::key_write::delta_of;
 use crate::coordinator::update::two_rounds::prepare::PreparedKey;
@@ -77,6 +78,8 @@ impl ProposalKey {
         let shown = self.shown;
         let extras = self.extras.get_or_insert_default();
         extras.recorded = extras.recorded.max(write.ballot);
+        let cold =
+            content.cold_record().filter(|record| record.version() == shown && Some(shown) == write.base()).cloned();
         let base = match write.base() {
             _ if shown >= write.ballot => return true,
             Some(base) if shown > base && !is_on(Mutation::RecordedDeltaOnAnyBase) => {
@@ -106,12 +109,14 @@ impl ProposalKey {
                 }
                 return true;
             }
+            Some(_) if let Some(record) = &cold => record.to_value_once(),
             Some(_) => content.clone().into_owned().0,
             None => None,
         };
         match write.content(base.as_ref()) {
             Ok(recorded) => {
-                self.set_content(recorded.into());
+                let edited = cold.zip(base).and_then(|(record, base)| edit_of(&record, &base, &recorded));
+                self.set_content(edited.unwrap_or_else(|| recorded.into()));
                 self.is_changed = true;
             }
             Err(error) => {
@@ -122,6 +127,12 @@ impl ProposalKey {
     }
 }
 
+/// The recorded content of a cold key as an edit. A transaction may have changed more such values than fit into memory.
+fn edit_of(record: &StoredRecord, base: &Value, (value, expires_at): &KeyContent) -> Option<SharedContent> {
+    let edited = EditedRecord::new(record, base.as_ref(), value.as_ref()?.as_ref(), *expires_at)?;
+    Some(SharedContent::Record(edited.record().clone()))
+}
+
 pub(super) fn base_bytes(prepared: &PreparedKey) -> usize {
     prepared.newest.as_ref().and_then(|newest| newest.value.as_ref()).map_or(0, ReadValue::byte_len)
 }
@@ -130,10 +141,19 @@ pub(super) fn base_bytes(prepared: &PreparedKey) -> usize {
 pub(super) fn recorded_delta(prepared: &PreparedKey, (value, expires_at): &KeyContent, now: UnixMs) -> Option<Payload> {
     let newest = prepared.newest.as_ref()?;
     let (base, value): (&Value, _) = (newest.value.as_ref()?.whole()?, value.as_ref()?);
-    let lasts = |base_expires_at: UnixMs| {
-        value.as_ref().ends_at(*expires_at).is_some_and(|at| at <= base_expires_at)
-            || base_bytes(prepared) > PROLONGED_BYTES_MAX && base_expires_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
-    };
-    (base.as_ref().ends_at(newest.expires_at).is_none_or(lasts) || is_on(Mutation::RecordedBaseMayExpire))
-        .then(|| delta_of(base, value))?
+    let (base_ends_at, ends_at) = (base.as_ref().ends_at(newest.expires_at), value.as_ref().ends_at(*expires_at));
+    base_lasts(base_bytes(prepared), base_ends_at, ends_at, now).then(|| delta_of(base, value))?
+}
+
+/// Whether a base of this size, which ends at `base_ends_at`, lasts long enough for the delta of a value that ends at `ends_at`.
+pub(in crate::coordinator::update) fn base_lasts(
+    base_bytes: usize,
+    base_ends_at: Option<UnixMs>,
+    ends_at: Option<UnixMs>,
+    now: UnixMs,
+) -> bool {
+    let Some(base_ends_at) = base_ends_at else { return true };
+    ends_at.is_some_and(|at| at <= base_ends_at)
+        || base_bytes > PROLONGED_BYTES_MAX && base_ends_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
+        || is_on(Mutation::RecordedBaseMayExpire)
 }

@@ -21,6 +21,7 @@ use crate::coordinator::update::request::result::refused;
 use crate::coordinator::update::transaction::commit_record::{RecordedWrite, WRITE_OVERHEAD_BYTES};
 use crate::coordinator::update::two_rounds::key_write::KeyWrite;
 use crate::coordinator::update::two_rounds::prepare::LONG_BYTES;
+use crate::node::Unloaded;
 
 impl Proposal {
     /// Whether the current attempt may put its writes into a commit record.
@@ -94,7 +95,10 @@ impl Proposal {
         let now = context.now.wall;
         let deltas: Vec<_> = written
             .clone()
-            .map(|(_, prepared, content)| recorded_delta(prepared, &content.get(), now).map(Box::new))
+            .map(|(key, prepared, content)| match key.read_edit(prepared, content) {
+                Some((prepared, content)) => recorded_delta(&prepared, &content, now).map(Box::new),
+                None => recorded_delta(prepared, &content.get(), now).map(Box::new),
+            })
             .collect();
         let sizes = written.clone().zip(&deltas).map(|((key, _, content), delta)| match delta {
             Some(delta) => key.name.len() + delta.bytes.len(),
@@ -119,9 +123,9 @@ impl Proposal {
         }
         let mut record = Vec::with_capacity(bytes);
         for ((key, prepared, content), delta) in written.zip(deltas) {
-            let (value, expires_at) = &*content.get();
+            let whole = delta.is_none().then(|| content.get());
             let encoded;
-            let body = match (&delta, value) {
+            let body = match (&delta, whole.as_ref().and_then(|whole| whole.0.as_ref())) {
                 (Some(delta), _) => Body::Delta { base: key.shown, delta: &delta.bytes },
                 (None, None) => Body::Tombstone,
                 (None, Some(Value::String(bytes))) => Body::String(bytes),
@@ -134,7 +138,7 @@ impl Proposal {
                     }
                 }
             };
-            RecordedWrite { key: &key.name, ballot: prepared.ballot, expires_at: *expires_at, body }
+            RecordedWrite { key: &key.name, ballot: prepared.ballot, expires_at: content.expires_at(), body }
                 .encode(&mut record);
         }
         self.keys[place].set_content((Some(record.into()), None).into());
@@ -226,11 +230,14 @@ impl Proposal {
         let settles = self.settles();
         let count = context.cluster.part_len(std::iter::repeat(0));
         let mut writes = Vec::with_capacity(count);
+        let mut read_bytes = 0;
         while writes.len() < count
+            && read_bytes < Unloaded::SHARED_BYTES_MAX
             && let Some(key) = self.keys.get_mut(self.next_written)
         {
             self.next_written += 1;
             if let KeyState::Seen { .. } = key.state {
+                read_bytes += key.unread_bytes();
                 writes.push(
                     key.take_write(context, &[], settles, true).expect("a thread that may block makes any write"),
                 );
