@@ -82,6 +82,30 @@ async fn the_parts_of_searches_count_while_they_wait_for_other_searchers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pipeline_that_also_writes_gets_all_its_large_replies() {
+    const ELEMENT_BYTES: usize = 1 << 20;
+    for read_quorum in [1, 2] {
+        let (_alone, cluster) = start(5, read_quorum).await;
+        let key = cluster.key_kept_by(&[1, 2, 3]);
+        let element = "v".repeat(ELEMENT_BYTES);
+        assert_eq!(ask(&cluster, &format!("RPUSH {key} {element} {element}")).await, ":2");
+        set_key_limit(&cluster, 4 << 20);
+        let range = format!("LRANGE {key} 0 -1");
+        for write in [format!("EXPIRE {key} 1000"), "SET other v".to_owned(), "INCR counter".to_owned()] {
+            for node in [0, 1] {
+                let mut client = cluster.connect(node);
+                client.send(&[&range, &write].repeat(20));
+                for _ in 0..20 {
+                    let reply = client.reply().await.unwrap();
+                    assert!(reply.len() > 2 * ELEMENT_BYTES, "R = {read_quorum}, node {node}, {write}: {reply}");
+                    assert!(!client.reply().await.unwrap().starts_with('-'), "R = {read_quorum}, node {node}, {write}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn queries_whose_replies_do_not_fit_together_are_answered_in_turn() {
     const ELEMENT_BYTES: usize = 1 << 20;
     for read_quorum in [1, 2] {

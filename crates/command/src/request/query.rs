@@ -11,6 +11,7 @@ use ringkv_store::StoredRecord;
 use smallvec::SmallVec;
 
 use super::batch::ReplyKind;
+use super::batch::expected_replies::may_return_all;
 use super::batch::large_values::PieceSource;
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
@@ -73,7 +74,17 @@ impl Context<'_> {
         if spec.uses_unnamed_keys {
             self.batch.take_only_more_of(self.request);
         }
-        Flow::Next
+        self.count_query(spec, slot)
+    }
+
+    /// Counts the reply of a query that was added to the batch, and ends the batch if its replies may be too large together.
+    /// Only the replies of other nodes count, since this node streams its own.
+    pub(crate) fn count_query(&mut self, spec: &CommandSpec, slot: Slot) -> Flow {
+        let is_counted = self.server.node.memory.limit() > 0
+            && self.batch.requests_left > 1
+            && may_return_all(spec)
+            && self.may_forward_query(slot);
+        if is_counted && self.batch.expected_replies.add(0) { Flow::Yield } else { Flow::Next }
     }
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.

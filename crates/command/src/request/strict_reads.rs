@@ -39,7 +39,7 @@ pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyK
         context.batch.push_read(slot_at(position), request.bytes(position), is_brief);
     }
     context.batch.push_reply(positions.len(), kind, context.state.protocol);
-    Flow::Next
+    context.count_query(spec, slot)
 }
 
 /// Carries out the reads of a batch and its queries. Returns the outcomes of the reads. A batch that `only_reads` has no updates.

@@ -1,4 +1,4 @@
-//! Ends a batch before the replies of its updates or searches could outgrow the working memory. They leave together, so the later ones would be
+//! Ends a batch before the replies of its updates, forwarded queries or searches could outgrow the working memory. They leave together, so the later ones would be
 //! refused for the earlier ones.
 //!
 //! The read window does not serve here: it begins small, which would cost each new connection round trips, and it learns of large
@@ -9,7 +9,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_cluster::coordinator::{Action, Update};
 use ringkv_cluster::replica::Replica;
 
-use crate::catalog::spec::CommandId;
+use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 
 /// A quarter of what a full node has for requests.
 pub(crate) const BYTES_MAX: usize = 8 << 20;
@@ -24,9 +24,10 @@ const UNKNOWN_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct ExpectedReplies {
     bytes: usize,
-    /// How many of its updates have values of unknown sizes.
+    /// How many of its commands may return stored data, and how many of these have values of unknown sizes.
+    count: usize,
     unknown: usize,
-    /// The mean size of the replies of the last batch, or 0 before the first.
+    /// The mean size of the replies to such commands in the last batch, or 0 before the first.
     recent_bytes: usize,
     /// Whether the last batch has ended for values that its updates did not return.
     was_misled: bool,
@@ -36,33 +37,37 @@ impl ExpectedReplies {
     /// Counts an update that may return so many `stored_bytes`, where 0 is unknown. Returns whether the batch has to end with it.
     pub(crate) fn add(&mut self, stored_bytes: usize) -> bool {
         self.bytes += self.recent_bytes.max(if self.was_misled { 0 } else { stored_bytes }).max(1);
+        self.count += 1;
         self.unknown += usize::from(stored_bytes == 0);
         self.bytes >= BYTES_MAX || self.recent_bytes == 0 && self.unknown >= UNKNOWN_MAX
     }
 
-    /// Ends a batch whose updates have had replies of these sizes.
+    /// Ends a batch whose commands have had replies of these sizes.
     #[inline]
-    pub(crate) fn finish(&mut self, sizes: impl ExactSizeIterator<Item = usize>) {
+    pub(crate) fn finish(&mut self, sizes: impl Iterator<Item = usize>) {
         if self.bytes == 0 {
             return;
         }
-        let count = sizes.len().max(1);
         let bytes: usize = sizes.sum();
         let was_misled = self.bytes >= BYTES_MAX && bytes < BYTES_MAX / ERROR_FACTOR;
-        *self = Self { bytes: 0, unknown: 0, recent_bytes: (bytes / count).max(1), was_misled };
+        *self = Self { recent_bytes: (bytes / self.count).max(1), was_misled, ..Self::default() };
     }
 }
 
 /// About how much stored data the reply to an update has, by this node's copies. It is 0 only if this node does not keep the key. `None` if it never has any.
-pub(crate) fn stored_bytes(command: CommandId, update: &Update, replica: &Replica, now: UnixMs) -> Option<usize> {
+pub(crate) fn stored_bytes(spec: &CommandSpec, update: &Update, replica: &Replica, now: UnixMs) -> Option<usize> {
     use CommandId as Id;
-    let returns_data = match command {
+    let returns_all = may_return_all(spec);
+    let returns_data = match spec.id {
+        _ if returns_all => true,
         Id::Set => update.words().iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"GET")),
         Id::Get
         | Id::GetEx
         | Id::GetDel
         | Id::GetSet
+        | Id::MGet
         | Id::HGet
+        | Id::HMGet
         | Id::HGetEx
         | Id::HGetDel
         | Id::LPop
@@ -81,10 +86,19 @@ pub(crate) fn stored_bytes(command: CommandId, update: &Update, replica: &Replic
     };
     let size = |key: &[u8]| {
         let record = replica.likely_record(Slot::of_key(key), key, now)?;
-        Some(if record.unloaded().is_some() { record.value_bytes() } else { record.value()?.element_len() })
+        Some(if returns_all || record.unloaded().is_some() {
+            record.value_bytes()
+        } else {
+            record.value()?.element_len()
+        })
     };
     let is_kept = || replica.topology.replicas(update.slot).contains(replica.number);
     returns_data.then(|| update.keys.iter().take(KEYS_MAX).filter_map(|key| size(key)).fold(is_kept().into(), Ord::max))
+}
+
+/// Whether a command only reads, and may return all elements of a collection.
+pub(crate) fn may_return_all(spec: &CommandSpec) -> bool {
+    spec.flags.contains(Flags::READONLY) && !spec.flags.contains(Flags::FAST)
 }
 
 #[cfg(test)]

@@ -50,7 +50,8 @@ impl RequestBatch {
         if self.replies.is_empty() {
             return;
         }
-        self.expected_replies.finish(updated.iter().map(|result| result.bytes().len()));
+        let query_sizes = self.query_replies.iter().map(|(reply, _)| reply.bytes.len());
+        self.expected_replies.finish(updated.iter().map(|result| result.bytes().len()).chain(query_sizes));
         if self.large_replies > 0 {
             let bytes = updated.iter().map(|result| result.bytes().len()).sum();
             self.read_window.adapt(std::mem::take(&mut self.large_replies), bytes, OPERATIONS_MAX);

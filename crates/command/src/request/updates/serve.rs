@@ -218,7 +218,7 @@ impl Context<'_> {
     #[inline(never)]
     fn expects_too_much(&mut self, update: &Update) -> bool {
         self.batch.requests_left > 1
-            && expected_replies::stored_bytes(self.batch.timer.current().id, update, &self.server.replica, self.now)
+            && expected_replies::stored_bytes(self.batch.timer.current(), update, &self.server.replica, self.now)
                 .is_some_and(|bytes| self.batch.expected_replies.add(bytes))
     }
 
