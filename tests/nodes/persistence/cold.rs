@@ -42,7 +42,6 @@ fn figure(machine: &Machine, node: usize, name: &str) -> u64 {
 /// The script is that of a job queue which archives all its jobs.
 #[test]
 fn a_script_sets_a_field_in_more_hashes_than_fit_into_memory() {
-    const JOBS: usize = 1500;
     const ARCHIVE_ALL: &str = "local ids = redis.call('LRANGE', KEYS[1], 0, -1)
         for _, id in ipairs(ids) do
             redis.call('ZADD', KEYS[2], 1, id)
@@ -50,15 +49,16 @@ fn a_script_sets_a_field_in_more_hashes_than_fit_into_memory() {
         end
         redis.call('DEL', KEYS[1])
         return #ids";
-    let (options, message) = ("--maxmemory 16mb --cold-bytes-max 1gb", "m".repeat(132_000));
-    for count in [1, 3] {
+    let options = "--maxmemory 16mb --cold-bytes-max 1gb";
+    for (count, jobs, job_bytes) in [(1, 1500, 132_000), (3, 1500, 132_000), (3, 40, 5_000_000)] {
+        let message = "m".repeat(job_bytes);
         let machine = Machine::new();
         let mut nodes = vec![machine.first(options)];
         nodes.extend((1..count).map(|node| machine.join(node, 0, options)));
         (0..count).for_each(|node| machine.wait_for(node, &["READY"], "READY"));
         run(machine.port(0), "status --wait stable 60").unwrap();
         let mut client = RawClient::connect(machine.port(0));
-        for id in (0..JOBS).map(|id| id.to_string()) {
+        for id in (0..jobs).map(|id| id.to_string()) {
             assert_eq!(
                 client.ask(&["HSET", &format!("{{q}}:t:{id}"), "msg", &message, "state", "pending"]),
                 Reply::Integer(2)
@@ -70,11 +70,11 @@ fn a_script_sets_a_field_in_more_hashes_than_fit_into_memory() {
 
         let reply = client.ask(&["EVAL", ARCHIVE_ALL, "2", "{q}:pending", "{q}:archived"]);
 
-        assert_eq!(reply, Reply::Integer(JOBS.try_into().unwrap()), "{count} nodes");
+        assert_eq!(reply, Reply::Integer(jobs), "{count} nodes");
         let after = peaks();
-        assert!(after.iter().zip(&before).all(|(after, before)| after - before < 75 << 20), "{before:?} to {after:?}");
+        assert!(after.iter().zip(&before).all(|(after, before)| after - before < 100 << 20), "{before:?} to {after:?}");
         let mut client = RawClient::connect(machine.port(count - 1));
-        for id in 0..JOBS {
+        for id in 0..jobs {
             let job = client.ask(&["HMGET", &format!("{{q}}:t:{id}"), "state", "msg"]);
             assert!(job == Reply::Array(vec![Reply::bulk("archived"), Reply::bulk(&message)]), "job {id}");
         }

@@ -245,9 +245,10 @@ impl StoredRecord {
         }
     }
 
-    /// As [`Self::clone_unloaded`], for an owner that has the record already.
+    /// The same record for an owner that keeps it for long. A cold value that is loaded into it is left to the other owners.
+    #[must_use]
     #[inline]
-    pub(crate) fn into_unloaded(self) -> Self {
+    pub fn into_unloaded(self) -> Self {
         if self.stub().is_some_and(|stub| stub.loaded().is_some()) { self.clone_unloaded() } else { self }
     }
 

@@ -78,7 +78,7 @@ impl Backlog {
 
     /// Keeps a delta of a value that has so many bytes, if that is known.
     pub(crate) fn keep(&self, store: &LocalKvStore, key: &[u8], delta: VersionDelta, value_bytes: Option<usize>) {
-        let base = store.record_at(Slot::of_key(key), key, delta.base);
+        let base = store.record_at(Slot::of_key(key), key, delta.base).map(StoredRecord::into_unloaded);
         self.deltas.lock().insert(key, delta, value_bytes, base);
     }
 
