@@ -18,6 +18,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         }
         Mutation::OneRoundIgnoresPromises => Some(an_unfinished_update_hides_no_update_in_one_round),
         Mutation::UnchangedIsNotChecked => Some(an_update_that_would_change_nothing_sees_the_last_write),
+        Mutation::ListingMissesItsRound => Some(a_script_lists_the_keys_that_its_pipeline_has_just_made),
         Mutation::IntentIsForgotten => Some(a_read_does_not_spread_one_key_of_a_transaction_in_doubt),
         Mutation::SettlingOnlyReads => Some(a_transaction_that_was_settled_without_its_writes_stays_without_effect),
         Mutation::SettlingCopiesBases => {
@@ -179,4 +180,14 @@ async fn a_transaction_stays_whole_whenever_its_only_holder_dies_while_settling_
         outcomes.dedup();
         assert_eq!(outcomes, [":0", ":2"].map(ClientReply::value), "large from {large_value_bytes} bytes");
     }
+}
+
+/// With W = N, a script may list its node's own copies without a round trip, and so could share a group with earlier updates.
+#[tokio::test(start_paused = true)]
+async fn a_script_lists_the_keys_that_its_pipeline_has_just_made() {
+    let cluster = Setup::new(3, (3, 3, 1)).start().await;
+    let create = r#"EVAL "redis.call('SET', KEYS[1], 1) return redis.call('INCR', KEYS[2])" 2 {t}shared {t}other"#;
+    let list = r#"EVAL "return #redis.call('KEYS', '*')" 1 {t}shared"#;
+    let replies = cluster.call_all(0, &[create, list]).await;
+    assert_eq!(replies, [ClientReply::value(":1"), ClientReply::value(":2")]);
 }
