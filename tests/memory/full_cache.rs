@@ -266,6 +266,16 @@ async fn a_script_has_as_much_evicted_as_it_writes_and_nothing_if_it_is_refused(
         let errors = send(&cluster, &writes(2 * count)).await;
         assert!(matches!(&errors[..], [error] if error.starts_with("OOM")), "{nodes} nodes: {errors:?}");
         assert_eq!(key_count(&cluster).await, count, "{nodes} nodes");
+        for other in [
+            "for n = 1, 1200 do redis.call('SET', KEYS[1] .. n, value) redis.call('STRLEN', KEYS[1] .. n) end",
+            // In paused time, only its many replies make this run slow, so that it reserves its memory.
+            "redis.call('SET', KEYS[1], value) local all = {} for n = 1, 1200 do all[n] = redis.call('ECHO', value .. n) end",
+        ] {
+            let other = format!("local value = string.rep('v', {STRING_BYTES}) {other}");
+            let errors = send(&cluster, &[encode(&["EVAL", &other, "1", "{new}"])]).await;
+            assert!(matches!(&errors[..], [error] if error.starts_with("OOM")), "{nodes} nodes, {other}: {errors:?}");
+            assert_eq!(key_count(&cluster).await, count, "{nodes} nodes: {other}");
+        }
         // That is more than the allowance and a quarter of the limit.
         assert_eq!(send(&cluster, &writes(count * 3 / 5)).await, [""; 0], "{nodes} nodes");
         let left = key_count(&cluster).await;

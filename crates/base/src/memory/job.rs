@@ -22,6 +22,9 @@ use crate::util::task::in_lane;
 /// After this time, a run counts as long.
 const SHORT_TIME_MAX: Duration = Duration::from_millis(100);
 
+/// A script whose VM takes more than so many times what it writes counts as a read, for which no key is evicted.
+const SCRIPT_BYTES_PER_WRITTEN_MAX: usize = 8;
+
 /// The error for a request that was refused. It begins as that of Redis, which programs look for.
 pub const NO_ROOM: &str = "OOM command not allowed when used memory > 'maxmemory'. \
     The request needs more memory than the node has left: ask for less at a time, or raise the limit.";
@@ -110,8 +113,10 @@ impl Run {
         if self.has_measured_all {
             return Access::MeasuredWrite;
         }
-        let written = [self.growth, self.bytes[Use::Copies as usize], self.bytes[Use::Changes as usize]];
-        if written == [0; 3] { Access::Read } else { Access::Write }
+        let changes = self.measured.map_or(self.bytes[Use::Changes as usize], |measured| measured.bytes);
+        let written = self.growth.max(self.bytes[Use::Copies as usize]).max(changes);
+        let is_write = written > self.bytes[Use::Script as usize] / SCRIPT_BYTES_PER_WRITTEN_MAX;
+        if is_write { Access::Write } else { Access::Read }
     }
 }
 

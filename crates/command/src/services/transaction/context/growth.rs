@@ -14,6 +14,8 @@ use super::working_copies::{ColdState, WorkingCopy};
 
 /// A run that only measures its changes drops them whenever they have added so much.
 const MEASURED_BYTES_MAX: usize = 2 << 20;
+/// It keeps those of its latest keys up to this size, since a script often reads what it has just written.
+const SPARED_BYTES_MAX: usize = MEASURED_BYTES_MAX / 2;
 
 /// The memory of the changed keys of one run.
 pub(super) struct Growth<'a> {
@@ -21,14 +23,16 @@ pub(super) struct Growth<'a> {
     /// Before the run, and now.
     before: usize,
     after: usize,
-    /// What the changes had added that the run has dropped, and how many keys it had when it last did so.
+    /// The part of `before` that is on the disk and was deleted, which frees no memory for the new values.
+    deleted_cold: usize,
+    /// What the changes had added that the run has dropped, and up to which position it has dropped them.
     dropped: usize,
     keys_at_drop: usize,
 }
 
 impl<'a> Growth<'a> {
     pub(super) fn new(memory: &'a Memory) -> Self {
-        Self { memory, before: 0, after: 0, dropped: 0, keys_at_drop: 0 }
+        Self { memory, before: 0, after: 0, deleted_cold: 0, dropped: 0, keys_at_drop: 0 }
     }
 
     /// Notes that a key has changed, and whether that was its first change.
@@ -37,33 +41,46 @@ impl<'a> Growth<'a> {
             let bytes = value.map_or(0, |it| key_memory(copy.name().len(), it.value, false));
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
+        let counted = size(copy.current(now));
         if is_first {
-            self.before += match copy.cold_record(now).and_then(StoredRecord::unloaded) {
+            let unloaded = copy.cold_record(now).and_then(StoredRecord::unloaded);
+            let before = match unloaded {
                 Some(stub) if copy.cold != ColdState::Copied => {
                     key_memory(copy.name().len(), ValueRef::String(b""), false) + stub.info().bytes
                 }
                 // A value in memory takes more than its length, both before and after the change.
                 Some(_) | None => size(copy.before(now)) as usize,
             };
+            self.before += before;
+            if unloaded.is_some() && counted == 0 {
+                self.deleted_cold += before;
+            }
         }
-        let counted = size(copy.current(now));
         self.after += counted as usize;
         self.after -= std::mem::replace(&mut copy.counted_bytes, counted) as usize;
     }
 
-    /// What the changes so far need, in a transaction of so many keys. That is nothing if they add nothing.
+    /// What the changes so far need, in a transaction of so many keys. That is nothing if they add nothing to the memory.
     pub(super) fn need(&self, keys: usize) -> Need {
+        let bytes = self.after.saturating_sub(self.before - self.deleted_cold) + self.dropped;
         match self.kept() + self.dropped {
-            0 => Need::default(),
-            growth => Need { bytes: self.memory.transaction_bytes(keys) + growth, growth },
+            0 => Need { bytes, growth: 0 },
+            growth => Need { bytes: self.memory.transaction_bytes(keys) + bytes, growth },
         }
     }
 
     /// Drops the changes of these keys if they are many, and goes on counting them. Returns the memory that the run still holds.
     pub(super) fn drop_measured(&mut self, keys: &mut [WorkingCopy<'_>]) -> usize {
         if self.kept() > MEASURED_BYTES_MAX {
-            *self = Self { dropped: self.dropped + self.kept(), keys_at_drop: keys.len(), ..Self::new(self.memory) };
-            for key in keys.iter_mut() {
+            let mut spared_bytes = 0;
+            let mut end = keys.len();
+            while end > self.keys_at_drop && spared_bytes + keys[end - 1].counted_bytes as usize <= SPARED_BYTES_MAX {
+                end -= 1;
+                spared_bytes += keys[end].counted_bytes as usize;
+            }
+            let dropped = self.dropped + self.kept() - spared_bytes;
+            *self = Self { after: spared_bytes, dropped, keys_at_drop: end, ..Self::new(self.memory) };
+            for key in &mut keys[..end] {
                 key.change = None;
                 key.counted_bytes = 0;
             }
