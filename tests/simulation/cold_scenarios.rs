@@ -503,6 +503,17 @@ async fn a_script_changes_more_values_than_fit_and_they_outlast_a_power_cut() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_script_is_refused_if_the_values_that_it_moves_to_other_keys_do_not_fit() {
+    for code in
+        ["redis.call('RENAME', k, k .. '.')", "redis.call('SET', k .. '.', redis.call('GET', k)) redis.call('DEL', k)"]
+    {
+        let cluster = start_with_backlog(setup(1), 60).await;
+        assert!(ask(&cluster, 0, &change_all(code)).await.starts_with("-OOM"), "{code}");
+        assert_eq!(ask(&cluster, 0, "EXISTS {q}1 {q}60 {q}1.").await, ":2");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn edits_take_effect_whole_or_not_at_all_when_their_proposer_dies() {
     let mut outcomes = Vec::new();
     for after_ms in (0..12).map(|steps| 5 + steps * 15) {

@@ -3,7 +3,7 @@
 //! A script may change more cold values than fit into memory, and none may be stored before it has ended. Meanwhile it keeps them
 //! as edits. The stub of an edit gives its value like any other one, by reading the old value and applying the delta.
 //!
-//! Edits last no longer than their update. A node without other replicas stores them, because it has to write all keys in one step,
+//! Unless the disk fails, edits last no longer than their update. A node without other replicas stores them, because it has to write all keys in one step,
 //! and then replaces them one after the other by their values.
 
 use ringkv_base::record::Record;
@@ -15,6 +15,7 @@ use triomphe::Arc;
 
 use super::stub::Stub;
 use super::sweep::exchange;
+use crate::records::memory::COLD_BYTES;
 use crate::{LocalKvStore, NewValue, StoredRecord};
 
 /// A cold value with a delta.
@@ -81,7 +82,8 @@ impl EditedRecord {
         after: ValueRef<'_>,
         expires_at: Option<UnixMs>,
     ) -> Option<Self> {
-        if base.stub().is_none() || before.byte_len() < Edit::BASE_BYTES_MIN || after.has_field_expiries() {
+        let may_be_cold = after.byte_len() <= *COLD_BYTES.end() && !after.has_field_expiries();
+        if base.stub().is_none() || before.byte_len() < Edit::BASE_BYTES_MIN || !may_be_cold {
             return None;
         }
         let delta = delta::diff(before, after)?.into();

@@ -208,6 +208,12 @@ impl ColdValues {
         spill.file.free_bytes().ok()
     }
 
+    /// Whether further values with so many bytes can move to the disk, even after the log has taken them, too.
+    pub fn has_disk_room_for(&self, bytes: usize) -> bool {
+        let needed = Self::disk_reserve(self.bytes() as u64) + 2 * bytes as u64;
+        !self.has_failed() && self.free_disk_bytes().is_some_and(|free| free >= needed)
+    }
+
     /// Says how much room a snapshot still needs that frees the spill file; `None` if none runs or can begin.
     pub fn expect_snapshot(&self, needed_bytes: Option<u64>) {
         *self.snapshot_bytes.lock() = needed_bytes;

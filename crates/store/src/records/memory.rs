@@ -18,7 +18,7 @@ const TABLE_BYTES: usize = ITEM_BYTES * 4 / 3;
 pub(crate) const STUB_BYTES_MIN: usize = HEAD_BYTES + TABLE_BYTES + size_of::<Stub>();
 
 /// The sizes of the values that may become cold. A stub would save little of a smaller one, and a larger one takes too long to load.
-const COLD_BYTES: RangeInclusive<usize> = 256..=16 << 20;
+pub(crate) const COLD_BYTES: RangeInclusive<usize> = 256..=16 << 20;
 
 /// The memory that a key takes once this value is stored.
 #[must_use]

@@ -34,7 +34,7 @@ pub(crate) struct ExpectedReplies {
 }
 
 impl ExpectedReplies {
-    /// Counts an update that may return so many `stored_bytes`, where 0 is unknown. Returns whether the batch has to end with it.
+    /// Counts a command that may return so many `stored_bytes`, where 0 is unknown. Returns whether the batch has to end with it.
     pub(crate) fn add(&mut self, stored_bytes: usize) -> bool {
         self.bytes += self.recent_bytes.max(if self.was_misled { 0 } else { stored_bytes }).max(1);
         self.count += 1;

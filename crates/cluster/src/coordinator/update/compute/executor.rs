@@ -131,12 +131,12 @@ impl<'a> RunScope<'a> {
         replica.is_large_value(bytes) && ClusterView::of(replica).allows_references(slots)
     }
 
-    /// Whether edits can be written without having all their values in memory at once.
+    /// Whether edits of values with so many bytes can be written without having all their values in memory at once.
     #[must_use]
-    pub fn may_write_edits(&self) -> bool {
+    pub fn may_write_edits(&self, bytes: usize) -> bool {
         let replica = self.replica;
         let writes_in_parts = replica.topology.is_unreplicated() || ClusterView::of(replica).allows_commit_records();
-        writes_in_parts && !replica.store.cold().has_failed()
+        writes_in_parts && replica.store.cold().has_disk_room_for(bytes)
     }
 
     /// Whether a delta may stand for a value with this expiry that is made from the cold record `base`.

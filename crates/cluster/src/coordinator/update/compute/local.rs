@@ -198,9 +198,13 @@ impl UpdateEngine {
     }
 
     /// Replaces the edits of these keys by their values, no faster than other values move to the disk. It blocks.
+    /// If the disk fails meanwhile, the other edits stay until their keys are written again, since their values would fill the memory.
     fn replace_edits(&self, keys: &[Box<[u8]>]) {
         for key in keys {
             block_on(self.coordinator.node.memory.wait_for_cooling(false));
+            if self.replica.store.cold().has_failed() {
+                return;
+            }
             self.replica.store.replace_edit(key);
         }
     }

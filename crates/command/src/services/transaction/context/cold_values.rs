@@ -94,7 +94,7 @@ impl TransactionContext<'_> {
                         self.cold.distinct_bytes += bytes;
                     }
                 }
-                (Access::Read | Access::Change | Access::Keep, _) => {
+                _ => {
                     self.keys[position].free_copy();
                     self.keys[position].cold = ColdState::Kept;
                     self.cold.kept_bytes += bytes;
@@ -166,7 +166,7 @@ impl TransactionContext<'_> {
 
     /// Whether the run may leave edits. While the rules for hash tags change, one change may be given to two keys.
     fn may_edit(&self) -> bool {
-        self.tagging.former.is_none() && self.scope.is_some_and(|scope| scope.may_write_edits())
+        self.tagging.former.is_none() && self.scope.is_some_and(|scope| scope.may_write_edits(self.cold.distinct_bytes))
     }
 
     /// Whether the update needs no memory for a value that its commands no longer look at.

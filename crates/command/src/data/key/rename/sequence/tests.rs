@@ -59,6 +59,7 @@ fn apply(keyspace: &mut Keyspace, update: &Update) -> Bytes {
                 keyspace.insert(key, MovedValue { value, is_collection: false, expires_at });
             }
             Change::Expire(expires_at) => keyspace.get_mut(&key).unwrap().expires_at = expires_at,
+            Change::Edit(_) => panic!("no value is cold"),
             Change::Delete => drop(keyspace.remove(&key)),
         }
     }
