@@ -120,7 +120,8 @@ const TROUBLES = {
     hasProxies: true,
     plant: (cluster) => {
       cluster.delayMs = 60;
-      cluster.repeat("counter", 1, (redis) => redis.dbsize());
+      // This command asks each node once.
+      cluster.repeat("counter", 1, (redis) => redis.pubsub("CHANNELS"));
     },
     text: /The link between node-1 and node-2 is slow/,
     shows: ({ slowest_requests }) => slowest_requests.some(({ node, peer }) => [node, peer].sort().join() === "node-1,node-2"),

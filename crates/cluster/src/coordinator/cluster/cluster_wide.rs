@@ -97,8 +97,10 @@ impl ConsistentHashingKvStore {
         let mut rest = Some(ScanRange::ALL.in_database(database));
         let mut keys = 0;
         let mut pages = 0;
+        let own_keys: usize = Slot::all().map(|slot| self.replica.store.live_keys_in(slot, database)).sum();
+        let pages_max = if own_keys > FEW_KEYS_MAX { 0 } else { FEW_KEYS_PAGES };
         while let Some(range) = rest {
-            if pages == FEW_KEYS_PAGES
+            if pages == pages_max
                 && let Some(all_keys) = self.count_complete_copies(database).await
             {
                 return Ok(all_keys);

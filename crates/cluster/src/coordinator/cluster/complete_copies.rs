@@ -22,13 +22,16 @@ pub(super) async fn complete_nodes(
 ) -> Option<Vec<NodeNumber>> {
     let topology = &coordinator.replica.topology;
     let mut holders = Holders::new(coordinator, slots.iter().copied(), topology.quorum.stale_limit(), Method::KeyByKey);
+    // The copies of a node that keeps all keys are enough for any caller, so a slow replica need not be waited for.
+    let is_settled =
+        |_, holders: &[NodeNumber]| topology.is_fully_replicated() && holders.contains(&coordinator.replica.number);
     for _ in 0..ATTEMPTS_MAX {
         let mut nodes = coordinator.in_sync_nodes(&[]);
         nodes.retain(|&node| !coordinator.silence().may_give_up(node));
         if !are_enough(&nodes) {
             return None;
         }
-        holders.search(&nodes, &|_, _| false).await;
+        holders.search(&nodes, &is_settled).await;
         let mut complete = nodes.clone();
         for (slot, holding) in holders.among(&nodes) {
             complete.retain(|node| holding.contains(node) || !topology.replicas(slot).contains(*node));
