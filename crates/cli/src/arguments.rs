@@ -235,7 +235,7 @@ impl fmt::Debug for Directives {
 }
 
 /// Parses the path of a redis.conf. A plain word that names no file is more likely a mistyped subcommand.
-fn redis_conf(text: &str) -> Result<PathBuf, String> {
+pub(super) fn redis_conf(text: &str) -> Result<PathBuf, String> {
     if text.contains(['.', '/']) || text == STANDARD_INPUT || Path::new(text).is_file() {
         return Ok(text.into());
     }

@@ -13,7 +13,7 @@ use ringkv_base::config::Setting;
 use ringkv_base::util::sort;
 
 use super::Cli;
-use super::arguments::Directives;
+use super::arguments::{self, Directives};
 use super::redis_conf::{self, STANDARD_INPUT, bind_address};
 
 /// The programs whose name a compose file may have before the arguments.
@@ -75,7 +75,9 @@ impl CommandLine {
     ) -> Option<OsString> {
         match name {
             "save" => {
-                let is_rule = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b' ');
+                // Any other word than a file or a subcommand is taken, so that the error names this flag.
+                let is_rule =
+                    |text: &str| arguments::redis_conf(text).is_err() && !is_subcommand(&Cli::command(), text.as_ref());
                 values.extend(std::iter::from_fn(|| next_text(rest, is_rule)));
                 // Rules add up, and an empty one clears them.
                 let rules = values.join(" ");

@@ -259,6 +259,8 @@ fn check_refuses_a_wrong_value_and_lowers_one_that_redis_takes() {
         ("acl-pubsub-default all channels", "", 2, "`acl-pubsub-default`: write exactly one value"),
         ("sentinel-requirepass open sesame", "", 2, "exactly one value"),
         ("", "--maxmemory-clients 200% ", 2, "the command line: `maxmemory-clients`: "),
+        ("slowlog-log-slower-than -7", "", 2, "`slowlog-log-slower-than`: "),
+        ("", "--save 60 x ", 2, "--save"),
         ("lua-time-limit +9999999", "", 0, "is lowered"),
         ("", "--max-value-bytes +2048 ", 0, "<= 2048"),
     ] {

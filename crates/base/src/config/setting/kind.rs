@@ -133,13 +133,12 @@ impl Kind {
     /// The number to use if `value` is one that Redis takes for the setting `name` and ringkv does not. That adds a warning:
     /// most such settings are generous rather than needed.
     pub fn clamped(self, name: &str, value: &str, warnings: &mut Vec<String>) -> Option<String> {
-        let Self::Number(Number { min, max, is_clamped: true, .. }) = self else { return None };
-        if parse_bytes(without_plus(value)).is_some_and(|number| number > max.cast_unsigned()) {
-            warnings.push(format!("`{name}` is lowered to {max}, the most that ringkv supports"));
-            return Some(max.to_string());
+        let Self::Number(Number { max, is_clamped: true, .. }) = self else { return None };
+        if parse_bytes(without_plus(value))? <= max.cast_unsigned() {
+            return None;
         }
-        // All negative numbers mean the same.
-        (min < 0 && value.parse().is_ok_and(|number: i64| number < min)).then(|| min.to_string())
+        warnings.push(format!("`{name}` is lowered to {max}, the most that ringkv supports"));
+        Some(max.to_string())
     }
 
     /// Whether a directive may spread the value over several words.
