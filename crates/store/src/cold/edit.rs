@@ -7,16 +7,14 @@
 //! and then replaces them one after the other by their values.
 
 use ringkv_base::record::Record;
-use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::{Value, ValueInfo, ValueRef, delta};
 use ringkv_base::version::Version;
 use triomphe::Arc;
 
 use super::stub::Stub;
-use super::sweep::exchange;
 use crate::records::memory::COLD_BYTES;
-use crate::{LocalKvStore, NewValue, StoredRecord};
+use crate::{NewValue, StoredRecord};
 
 /// A cold value with a delta.
 #[derive(Debug)]
@@ -126,16 +124,5 @@ impl StoredRecord {
     pub(crate) fn without_edit(&self) -> Option<Self> {
         let (_, value) = self.edit()?.read();
         Some(Self::detached(Record::new(self.key(), Some(NewValue::from(&value)), self.expires_at()), self.version()))
-    }
-}
-
-impl LocalKvStore {
-    /// Replaces the value of a key by one in memory, if it is an edit. It blocks.
-    pub fn replace_edit(&self, key: &[u8]) {
-        if let Some(record) = self.newest_record(key)
-            && let Some(whole) = record.without_edit()
-        {
-            exchange(self, Slot::of_key(key), &record, || whole);
-        }
     }
 }

@@ -202,6 +202,15 @@ impl LocalKvStore {
         let movable = if cold.has_failed() { 0 } else { self.footprint().movable_within(cold.bytes_max()) };
         movable + cold.loaded_bytes()
     }
+
+    /// Replaces the value of a key by one in memory, if it is an edit. It blocks.
+    pub fn replace_edit(&self, key: &[u8]) {
+        if let Some(record) = self.newest_record(key)
+            && let Some(whole) = record.without_edit()
+        {
+            exchange(self, Slot::of_key(key), &record, || whole);
+        }
+    }
 }
 
 impl ColdValues {
@@ -263,7 +272,7 @@ fn move_values(store: &LocalKvStore, spill: &Arc<ColdFile>, records: Vec<(Slot, 
 }
 
 /// Puts another form of `record` in its place, if it is still the newest of its key. This is no change, so no observer is told.
-pub(super) fn exchange(store: &LocalKvStore, slot: Slot, record: &StoredRecord, make: impl FnOnce() -> StoredRecord) {
+fn exchange(store: &LocalKvStore, slot: Slot, record: &StoredRecord, make: impl FnOnce() -> StoredRecord) {
     let SlotTable { records, extras, .. } = &mut *store.slots[slot.as_usize()].lock();
     let Some(newest) = records.find_mut(store.hashed(record.key())) else { return };
     if newest.address() == record.address() || is_on(Mutation::MoveOverwritesNewer) {

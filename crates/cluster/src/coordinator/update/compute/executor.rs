@@ -17,7 +17,7 @@ use super::guesses::Guesses;
 use super::time_readings::TimeReadings;
 use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::request::{Action, Keys, Traits};
-use crate::coordinator::update::two_rounds::proposal::base_lasts;
+use crate::coordinator::update::transaction::commit_record::base_lasts;
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::node::Node;

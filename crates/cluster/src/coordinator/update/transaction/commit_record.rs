@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use ringkv_base::database::Database;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::value::{DecodeError, Value, delta};
@@ -15,6 +16,10 @@ use crate::coordinator::update::compute::content::KeyContent;
 
 /// What a write takes in a commit record at most, beside its key and value.
 pub(in crate::coordinator::update) const WRITE_OVERHEAD_BYTES: usize = 64;
+
+/// A value whose expiry is put off is recorded whole, unless it is larger than this and has at least this long to live anyway.
+const PROLONGED_BYTES_MAX: usize = 64 << 10;
+const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
 
 /// One write in a commit record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +69,19 @@ pub(in crate::coordinator::update) fn decode(mut bytes: &[u8]) -> Option<Vec<Rec
         writes.push(RecordedWrite { key, ballot: version, expires_at, body });
     }
     Some(writes)
+}
+
+/// Whether a base of this size, which ends at `base_ends_at`, lasts long enough for the delta of a value that ends at `ends_at`.
+pub(in crate::coordinator::update) fn base_lasts(
+    base_bytes: usize,
+    base_ends_at: Option<UnixMs>,
+    ends_at: Option<UnixMs>,
+    now: UnixMs,
+) -> bool {
+    let Some(base_ends_at) = base_ends_at else { return true };
+    ends_at.is_some_and(|at| at <= base_ends_at)
+        || base_bytes > PROLONGED_BYTES_MAX && base_ends_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
+        || is_on(Mutation::RecordedBaseMayExpire)
 }
 
 #[cfg(test)]

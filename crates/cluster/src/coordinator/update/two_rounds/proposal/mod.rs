@@ -72,7 +72,6 @@ pub(in crate::coordinator::update) use context::{Effect, Host, KeysToSettle, Mom
 pub(in crate::coordinator::update) use key::KeyVersions;
 pub(in crate::coordinator::update) use large::Parts;
 use proof::Proof;
-pub(in crate::coordinator::update) use recording::base_lasts;
 
 use attempts::Attempts;
 use key::{KeyState, ProposalKey, Rewrite};

@@ -19,13 +19,9 @@ use triomphe::Arc;
 
 use super::{KeyState, ProposalKey, Settlement};
 use crate::coordinator::update::compute::content::{KeyContent, SharedContent};
-use crate::coordinator::update::transaction::commit_record::{self, RecordedWrite};
+use crate::coordinator::update::transaction::commit_record::{self, RecordedWrite, base_lasts};
 use crate::coordinator::update::two_rounds::key_write::delta_of;
 use crate::coordinator::update::two_rounds::prepare::PreparedKey;
-
-/// A value whose expiry is put off is recorded whole, unless it is larger than this and has at least this long to live anyway.
-const PROLONGED_BYTES_MAX: usize = 64 << 10;
-const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
 
 impl Settlement {
     /// Gives the keys that are being settled what committed transactions have not written yet. False: the attempt has to end,
@@ -143,17 +139,4 @@ pub(super) fn recorded_delta(prepared: &PreparedKey, (value, expires_at): &KeyCo
     let (base, value): (&Value, _) = (newest.value.as_ref()?.whole()?, value.as_ref()?);
     let (base_ends_at, ends_at) = (base.as_ref().ends_at(newest.expires_at), value.as_ref().ends_at(*expires_at));
     base_lasts(base_bytes(prepared), base_ends_at, ends_at, now).then(|| delta_of(base, value))?
-}
-
-/// Whether a base of this size, which ends at `base_ends_at`, lasts long enough for the delta of a value that ends at `ends_at`.
-pub(in crate::coordinator::update) fn base_lasts(
-    base_bytes: usize,
-    base_ends_at: Option<UnixMs>,
-    ends_at: Option<UnixMs>,
-    now: UnixMs,
-) -> bool {
-    let Some(base_ends_at) = base_ends_at else { return true };
-    ends_at.is_some_and(|at| at <= base_ends_at)
-        || base_bytes > PROLONGED_BYTES_MAX && base_ends_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
-        || is_on(Mutation::RecordedBaseMayExpire)
 }
