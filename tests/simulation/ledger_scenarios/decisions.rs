@@ -56,11 +56,11 @@ pub(super) async fn an_update_whose_proposer_dies_counts_once() {
     }
 }
 
-/// The origin is cut off just before the result comes, for so long that the result is lost and its links are down.
+/// The origin is cut off just before the result comes, so that the result is lost and its links are down.
+/// The cut resets each connection. One that swallowed them would keep the links down until their attempts time out.
 #[tokio::test(start_paused = true)]
 async fn an_update_is_decided_when_the_quorum_of_its_origin_returns() {
-    let commands = ["INCR k", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 k"#];
-    for (command, cut_percent) in commands.into_iter().flat_map(|command| [(command, 105), (command, 110)]) {
+    for command in ["INCR k", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 k"#] {
         let (cluster, [replicas @ .., origin]) = start::<4>(majorities(4, 3)).await;
         let [proposer, others @ ..] = replicas;
         // The proposer acknowledges the request before it has the result.
@@ -68,15 +68,20 @@ async fn an_update_is_decided_when_the_quorum_of_its_origin_returns() {
         let client = send(&cluster, origin, command).await;
         cluster.sleep_ms(TIMEOUT_MS / 5 - 20).await;
         cluster.delay(proposer, &others, 0);
-        for replica in replicas {
-            cluster.network.cut(index(origin), index(replica));
+        // No handshake ends between two resets.
+        cluster.delay(origin, &replicas, 5);
+        for _ in 0..TIMEOUT_MS / 10 {
+            for replica in replicas {
+                cluster.network.reset_link(index(origin), index(replica));
+                cluster.network.reset_link(index(replica), index(origin));
+            }
+            cluster.sleep_ms(1).await;
         }
-        cluster.sleep_ms(TIMEOUT_MS * cut_percent / 100).await;
+        assert!(replicas.iter().all(|&replica| !cluster.is_linked(origin, replica)));
 
-        cluster.network.heal_all();
         let healed_at = Instant::now();
-        assert_eq!(reply(client).await, ClientReply::value(":1"), "{command}, {cut_percent}");
-        assert!(healed_at.elapsed().as_millis() < (TIMEOUT_MS / 2).into(), "{command}, {cut_percent}");
+        assert_eq!(reply(client).await, ClientReply::value(":1"), "{command}");
+        assert!(healed_at.elapsed().as_millis() < (TIMEOUT_MS / 2).into(), "{command}");
         cluster.until_linked().await;
         assert_eq!(cluster.get(origin, "k").await, ClientReply::value("1"));
     }
