@@ -57,6 +57,8 @@ pub(super) struct Budget {
     pub(super) stored: usize,
     /// What cooling can free beside that: loaded values, and those for which the disk has room.
     pub(super) coolable: usize,
+    /// The loaded values among these.
+    pub(super) loaded: usize,
     pub(super) working: usize,
     /// The capacity and the growth that a write is waiting for.
     pub(super) awaited: Need,
@@ -109,13 +111,15 @@ impl Budget {
 
     /// What requests may take. A node that is far above its limit, as after that was lowered, still has half of its allowance.
     pub(super) fn room(self, at_limit: AtLimit) -> Room {
-        let growth = self.stored_max().saturating_sub(self.stored + self.coolable);
+        let free = self.stored_max().saturating_sub(self.stored + self.coolable);
+        // Loaded values take no room from the keys. A write would otherwise lose its room again each time it loads what it reads.
+        let growth = self.stored_max().saturating_sub(self.stored + self.coolable.saturating_sub(self.loaded));
         let evicts = at_limit == AtLimit::Evicts;
         let kept = self.limit - self.limit / DISPLACED_DIVISOR;
         let freed_soon = if evicts { usize::MAX } else { growth.saturating_add(self.coolable) };
         let until_full = if evicts { growth } else { growth.min(self.limit.saturating_sub(self.stored)) };
         Room {
-            capacity: growth.saturating_add(self.allowance / 2),
+            capacity: free.saturating_add(self.allowance / 2),
             growth,
             growth_soon: growth.max(freed_soon.min(self.allowance / 2)),
             pending_growth_max: until_full.saturating_add(self.allowance / PENDING_DIVISOR),
@@ -166,6 +170,7 @@ mod tests {
                 allowance: 100 << 20,
                 stored: stored << 20,
                 coolable: 0,
+                loaded: 0,
                 working: working << 20,
                 awaited: Need::default(),
             };
@@ -179,8 +184,15 @@ mod tests {
     fn a_write_that_waits_has_keys_evicted_until_it_fits_and_a_quarter_at_most() {
         for (bytes, growth, evicted) in [(160, 80, 0), (200, 1, 50), (1, 130, 60), (250, 130, 100), (900, 130, 200)] {
             let awaited = Need { bytes: bytes << 20, growth: growth << 20 };
-            let full =
-                Budget { limit: 800 << 20, allowance: 160 << 20, stored: 800 << 20, coolable: 0, working: 0, awaited };
+            let full = Budget {
+                limit: 800 << 20,
+                allowance: 160 << 20,
+                stored: 800 << 20,
+                coolable: 0,
+                loaded: 0,
+                working: 0,
+                awaited,
+            };
             assert_eq!((full.counted() - full.limit) >> 20, evicted, "{awaited:?}");
             let room = Budget { stored: (800 - evicted) << 20, ..full }.room(AtLimit::Evicts);
             assert_eq!(room.evictable >> 20, 200 - evicted, "{awaited:?}");
@@ -192,10 +204,32 @@ mod tests {
     fn a_write_displaces_as_much_as_it_adds_and_leaves_a_quarter() {
         for (bytes, growth, evicted) in [(500, 500, 430), (900, 300, 300), (900, 900, 600)] {
             let awaited = Need { bytes: bytes << 20, growth: growth << 20 };
-            let full =
-                Budget { limit: 800 << 20, allowance: 160 << 20, stored: 800 << 20, coolable: 0, working: 0, awaited };
+            let full = Budget {
+                limit: 800 << 20,
+                allowance: 160 << 20,
+                stored: 800 << 20,
+                coolable: 0,
+                loaded: 0,
+                working: 0,
+                awaited,
+            };
             assert_eq!((full.counted() - full.limit) >> 20, evicted, "{awaited:?}");
         }
+    }
+
+    #[test]
+    fn a_loaded_value_takes_capacity_but_no_room_from_the_keys() {
+        let full = Budget {
+            limit: 800 << 20,
+            allowance: 100 << 20,
+            stored: 800 << 20,
+            coolable: 30 << 20,
+            loaded: 30 << 20,
+            working: 0,
+            awaited: Need::default(),
+        };
+        let room = full.room(AtLimit::Evicts);
+        assert_eq!((room.growth >> 20, room.capacity >> 20), (50, 70));
     }
 
     #[test]
@@ -213,6 +247,7 @@ mod tests {
                 allowance: 100 << 20,
                 stored: stored << 20,
                 coolable: coolable << 20,
+                loaded: 0,
                 working: 0,
                 awaited: Need::default(),
             };

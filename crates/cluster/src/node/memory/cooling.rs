@@ -74,7 +74,8 @@ impl Memory {
         let cold = self.replica.store.cold();
         let movable = if cold.has_failed() { 0 } else { self.replica.store.footprint().movable };
         let stored = Footprint { memory: budget.stored, movable, cold: cold.bytes() };
-        Budget { stored: stored.counted(cold.bytes_max()), coolable: self.replica.store.coolable_bytes(), ..budget }
+        let coolable = self.replica.store.coolable_bytes();
+        Budget { stored: stored.counted(cold.bytes_max()), coolable, loaded: cold.loaded_bytes(), ..budget }
     }
 
     /// How much has to be freed now. If it `retries`, values count that could not move at the last attempt.

@@ -433,7 +433,8 @@ impl Memory {
             let limit = if self.replica.topology.tagging.former.is_some() { self.with_moves(limit) } else { limit };
             let awaited = charges.awaited();
             let stored = self.stored_bytes();
-            let budget = Budget { limit, allowance: self.allowance(), stored, coolable: 0, working, awaited };
+            let budget =
+                Budget { limit, allowance: self.allowance(), stored, coolable: 0, loaded: 0, working, awaited };
             if self.replica.store.cold().is_in_use() { self.with_cold_values(budget) } else { budget }
         })
     }
