@@ -122,6 +122,18 @@ async fn a_copy_takes_the_place_of_old_keys() {
     }
 }
 
+/// The source is the oldest key again and again, so an eviction writes it again while a copy that waits for room has it.
+#[tokio::test(start_paused = true)]
+async fn copies_that_turn_the_cache_over_keep_their_source() {
+    let source = || vec![format!("SET {{k}}source {}", "v".repeat(MEGABYTE))];
+    for (nodes, policy) in [(3, "allkeys-lru"), (3, "allkeys-lfu"), (5, "allkeys-lru")] {
+        let (_alone, cluster) = filled(nodes, policy, || [strings(200), source()].concat()).await;
+        let copies: Vec<_> = (0..150).map(|number| format!("COPY {{k}}source {{k}}{number}")).collect();
+        let replies = cluster.connect(0).pipeline(&copies).await;
+        assert!(replies.iter().all(|reply| reply.as_deref() == Some(":1")), "{nodes} nodes, {policy}: {replies:?}");
+    }
+}
+
 /// A quarter of 256 MB, as the allowance here is a quarter of the real one. So the values of the examples stand for 24 to 48 MB.
 const CACHE_BYTES: usize = 59 << 20;
 const SCALE: usize = 3;

@@ -159,6 +159,8 @@ struct Sums {
     /// The capacity and the growth that the first waiter needs, if that is a write.
     awaited_capacity: AtomicUsize,
     awaited_growth: AtomicUsize,
+    /// How many writes are waiting, those included that do not queue.
+    waiting_writes: AtomicUsize,
     /// Makes it one atomic step to check the room and to reserve a part of it.
     deciding: parking_lot::Mutex<()>,
     /// The first waiter holds it, and the others get it in their order.
@@ -298,6 +300,12 @@ impl WorkingMemory {
         }
     }
 
+    /// Whether a write is waiting for room. It keeps its keys meanwhile, so an eviction must not wait for these.
+    #[must_use]
+    pub fn has_waiting_write(&self) -> bool {
+        self.0.waiting_writes.load(Ordering::Relaxed) > 0
+    }
+
     fn set_awaited(&self, need: Need) {
         self.0.awaited_capacity.store(need.bytes, Ordering::Relaxed);
         self.0.awaited_growth.store(need.growth, Ordering::Relaxed);
@@ -394,6 +402,7 @@ impl Charge {
     pub(super) async fn wait_with(&mut self, need: Need, access: Access) -> bool {
         self.resize(0);
         let memory = self.memory.clone();
+        let _write = (access != Access::Read).then(|| WaitingWrite::new(&memory));
         let began = Instant::now();
         let room = memory.room();
         let is_minor = need.bytes <= room.minor_bytes() && need.growth <= room.growth_soon;
@@ -437,6 +446,22 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.resize(0);
+    }
+}
+
+/// Counts a write as waiting, until it is dropped.
+struct WaitingWrite<'a>(&'a WorkingMemory);
+
+impl<'a> WaitingWrite<'a> {
+    fn new(memory: &'a WorkingMemory) -> Self {
+        memory.0.waiting_writes.fetch_add(1, Ordering::Relaxed);
+        Self(memory)
+    }
+}
+
+impl Drop for WaitingWrite<'_> {
+    fn drop(&mut self) {
+        self.0.0.waiting_writes.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -4,6 +4,7 @@
 //! asks all nodes to write theirs again, also those that have room, and waits for them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringkv_base::config::MaxmemoryPolicy;
 use ringkv_base::version::Version;
@@ -19,15 +20,29 @@ use crate::node::Removals;
 /// grown by this fraction of the limit, or writes begin to wait.
 const WAITING_TIMEOUTS: u32 = 30;
 const GROWTH_DIVISOR: usize = 4;
+/// The wait also ends after so long if a write is waiting for room. That write may have a key that is to be written again.
+const WRITE_DELAY_MAX: Duration = Duration::from_millis(200);
+
+/// How the wait for the nodes has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keeping {
+    /// The keys that were read are safe from the horizon.
+    Done,
+    /// Memory has run short, or a new horizon has come.
+    Overtaken,
+    /// A write needs room first.
+    DelaysWrite,
+}
 
 impl Evictor {
     /// Has all nodes write the keys again that were read there, up to `needed` at least. Nodes that are down
-    /// are left out. False if the wait has ended early, because memory ran short or a new horizon has come.
-    pub(super) async fn keep_everywhere(&self, needed: Version, up_to: Version) -> bool {
+    /// are left out.
+    pub(super) async fn keep_everywhere(&self, needed: Version, up_to: Version) -> Keeping {
         let (replica, excess) = (&self.coordinator.replica, self.bytes_above(100));
         let node = &self.coordinator.node;
         let requests = replica.topology.numbers().map(|node| (node, RemovalRequest::Keep { needed, up_to })).collect();
-        let deadline = Instant::now() + replica.config.request_timeout() * WAITING_TIMEOUTS;
+        let began = Instant::now();
+        let deadline = began + replica.config.request_timeout() * WAITING_TIMEOUTS;
         let was_behind = node.memory.is_eviction_behind();
         let is_urgent = || {
             self.bytes_above(100) > excess + node.memory.key_limit() / GROWTH_DIVISOR
@@ -35,13 +50,17 @@ impl Evictor {
         };
         let interruption = async {
             while !is_urgent() && self.new_horizon().is_none() {
+                if began.elapsed() >= WRITE_DELAY_MAX && replica.working_memory.has_waiting_write() {
+                    return Keeping::DelaysWrite;
+                }
                 sleep(CHECK_INTERVAL).await;
             }
+            Keeping::Overtaken
         };
         tokio::select! {
             biased;
-            _ = Removals { node, peers: &*self.coordinator.peers }.ask_until_ready(requests, deadline) => true,
-            () = interruption => false,
+            _ = Removals { node, peers: &*self.coordinator.peers }.ask_until_ready(requests, deadline) => Keeping::Done,
+            keeping = interruption => keeping,
         }
     }
 

@@ -36,6 +36,7 @@ use tokio::time::{sleep, timeout};
 use super::{Action, ConsistentHashingKvStore, Traits, Update, UpdateEngine};
 
 use choice::{choose_horizon, choose_oldest, choose_victims, keep_mark, next_to_keep};
+use keeping::Keeping;
 
 /// How often the memory is compared with the limit, and how often while there is nothing to evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -200,7 +201,6 @@ impl Evictor {
 
     /// Deletes keys if the limit is reached.
     async fn delete_keys(&mut self, policy: MaxmemoryPolicy, source: &mut dyn PolicySource) -> Attempt {
-        let node = Arc::clone(&self.coordinator.node);
         let replica = Arc::clone(&self.coordinator.replica);
         let is_volatile = !policy.covers_all_keys();
         // Little room is made at a time, so that new records get blocks that are still in the cache.
@@ -232,25 +232,44 @@ impl Evictor {
                 true => choose_oldest(&mut sample, self.bytes_to_delete()),
                 false => choose_victims(&mut sample, policy, self.bytes_to_delete()),
             }
-            let mean_bytes = sample.iter().map(|victim| victim.bytes).sum::<usize>() / sample.len().max(1);
-            let deleted = match self.delete_locally(&sample) {
-                0 => self.change(sample, "DELETE").await,
-                deleted => Some(deleted),
-            };
-            let Some(deleted) = deleted else {
+            if self.delete_victims(sample).await.is_none() {
                 // Where a plain write needs fewer replicas than a delete, clients could go on filling this node.
                 let quorum = replica.topology.quorum;
                 return if quorum.write < quorum.update_quorum() { Attempt::Exhausted } else { Attempt::LacksQuorum };
-            };
-            node.memory.indexes.note_evicted(deleted * mean_bytes);
-            node.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
-            node.memory.is_exhausted.store(false, Ordering::Relaxed);
-            self.apply_horizon().await;
-            if deleted == 0 {
-                // The keys were read, or this replica is behind the others.
-                sleep(Duration::from_millis(1)).await;
             }
         }
+    }
+
+    /// Deletes keys that are not in use here, for as long as a write waits for their room. False if that is not possible.
+    async fn delete_for_waiting_write(&mut self, policy: MaxmemoryPolicy) -> bool {
+        let node = Arc::clone(&self.coordinator.node);
+        while node.replica.working_memory.has_waiting_write() && node.memory.needs_eviction() {
+            let mut sample = self.sample((Selection::All, false), DELETE_SAMPLE * self.urgency()).await;
+            choose_victims(&mut sample, policy, self.bytes_to_delete());
+            if sample.is_empty() || self.delete_victims(sample).await.is_none() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// One round of deletes. `None` if all of them have failed.
+    async fn delete_victims(&mut self, victims: Vec<Candidate>) -> Option<()> {
+        let mean_bytes = victims.iter().map(|victim| victim.bytes).sum::<usize>() / victims.len().max(1);
+        let deleted = match self.delete_locally(&victims) {
+            0 => self.change(victims, "DELETE").await?,
+            deleted => deleted,
+        };
+        let memory = &self.coordinator.node.memory;
+        memory.indexes.note_evicted(deleted * mean_bytes);
+        memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
+        memory.is_exhausted.store(false, Ordering::Relaxed);
+        self.apply_horizon().await;
+        if deleted == 0 {
+            // The keys were read, or this replica is behind the others.
+            sleep(Duration::from_millis(1)).await;
+        }
+        Some(())
     }
 
     /// How much one round of deletes is to free. All replicas of a large value exceed their limits at the same moment, and the
@@ -334,7 +353,11 @@ impl Evictor {
         let Some((mut horizon, up_to)) = self.estimate_horizons(HORIZON_TARGET).await else {
             return Attempt::Exhausted;
         };
-        if keeps_read_keys && !self.keep_everywhere(horizon, up_to).await {
+        let keeping = if keeps_read_keys { self.keep_everywhere(horizon, up_to).await } else { Keeping::Done };
+        if keeping == Keeping::DelaysWrite && self.delete_for_waiting_write(policy).await {
+            return Attempt::Succeeded;
+        }
+        if keeping != Keeping::Done {
             // Much has been written meanwhile, and there is no time to save what is in use.
             horizon = self.estimate_horizons(HORIZON_TARGET).await.map_or(horizon, |(later, _)| later);
         }
