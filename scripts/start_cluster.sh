@@ -11,8 +11,8 @@
 #   --nodes COUNT     generate a configuration instead: node-1 to node-COUNT on 127.0.0.1, three copies of each key (or as
 #                     many as there are nodes), writes acknowledged by a majority of them
 #   --base-port PORT  with --nodes: the port of node-1; the other nodes get the ports after it (default: 7001)
-#   --read-quorum R   without --config: how many copies a read asks. With 2 it sees every acknowledged write. The cluster
-#                     keeps its data when it is started with another R (default: 1)
+#   --read-quorum R   without --config: how many copies a read asks. With 1 it is faster, but may be stale. The cluster
+#                     keeps its data when it is started with another R (default: enough to see every acknowledged write)
 #   --dir DIR         the state directory, for data, process ids and logs; each running cluster needs its own (default: .cluster)
 #   --threads COUNT   worker threads of each node (default: as configured, else one per processor)
 #   --fresh           delete the data that this cluster has in the state directory first
@@ -106,9 +106,9 @@ choose_config() {
         generate_config >"$CONFIG"
     elif [[ -n $READ_QUORUM ]]; then
         CONFIG=$DIR/generated.toml
-        grep -q '^read_quorum *=' "$ROOT/cluster.toml" || die "--read-quorum needs a line for read_quorum in $ROOT/cluster.toml"
+        grep -Eq '^(#: )?read_quorum *=' "$ROOT/cluster.toml" || die "--read-quorum needs a line for read_quorum in $ROOT/cluster.toml"
         # The copy may hold a password.
-        sed "s/^read_quorum *=.*/read_quorum = $READ_QUORUM/" "$ROOT/cluster.toml" | install -m 600 /dev/stdin "$CONFIG"
+        sed -E "s/^(#: )?read_quorum *=.*/read_quorum = $READ_QUORUM/" "$ROOT/cluster.toml" | install -m 600 /dev/stdin "$CONFIG"
     else
         CONFIG=${CONFIG:-$ROOT/cluster.toml}
     fi
@@ -124,7 +124,7 @@ generate_config() {
 name = "local-$NODES"
 replication_factor = $copies
 write_quorum = $((copies / 2 + 1))
-read_quorum = ${READ_QUORUM:-1}
+${READ_QUORUM:+read_quorum = $READ_QUORUM}
 TOML
     node_tables "$BASE_PORT" "$NODES"
 }

@@ -5,10 +5,6 @@ kind: ConfigMap
 metadata: { name: ringkv }
 data:
   cluster.toml: |
-    [cluster]
-    # Each read sees every acknowledged write, whichever node a client reaches. Locks rely on that (docs/failover.md).
-    read_quorum = 2
-
     [server]
     http = "0.0.0.0:8001"
     maxmemory = "600mb"

@@ -46,11 +46,12 @@ impl Layout {
     /// `nodes` nodes, with the defaults of a small cluster.
     pub(crate) fn of(nodes: usize) -> Self {
         let replication_factor = nodes.min(3);
+        let write_quorum = replication_factor / 2 + 1;
         Self {
             nodes,
             replication_factor,
-            write_quorum: replication_factor / 2 + 1,
-            read_quorum: 1,
+            write_quorum,
+            read_quorum: replication_factor - write_quorum + 1,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             settings: String::new(),
             server: String::new(),

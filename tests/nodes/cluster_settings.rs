@@ -293,15 +293,16 @@ fn the_read_quorum_of_the_file_is_raised_node_by_node_also_at_a_node_that_has_jo
 }
 
 #[test]
-fn only_the_files_for_production_read_from_two_copies() {
-    let manifest = include_str!("../../deploy/kubernetes/ringkv.yaml").split_once("cluster.toml: |").unwrap().1;
-    let file = tempfile::NamedTempFile::new().unwrap();
-    for (text, expected) in [
-        (include_str!("../../cluster.toml"), 1),
-        (include_str!("../../deploy/compose/cluster.toml"), 2),
-        (manifest.split_once("---").unwrap().0, 2),
-    ] {
-        fs::write(&file, text).unwrap();
-        assert_eq!(ClusterConfig::load(file.path()).unwrap().cluster.read_quorum, expected, "{text}");
+fn a_read_quorum_that_nobody_has_chosen_follows_the_other_quorums() {
+    let mut cluster = Cluster::configure(Layout::of(5));
+    let text = fs::read_to_string(&cluster.config).unwrap();
+    fs::write(&cluster.config, text.replace("read_quorum = 2\n", "")).unwrap();
+    (0..5).for_each(|node| cluster.spawn(node));
+    cluster.wait_all_ready();
+    assert_eq!(value(cluster.node(4), "read-quorum"), "2");
+    for (change, read_quorum) in [("replication_factor=5", "3"), ("write_quorum=4", "2")] {
+        run(cluster.ports[0], &format!("set {change}")).unwrap();
+        run(cluster.ports[0], "status --wait stable 60").unwrap();
+        assert_eq!(value(cluster.node(4), "read-quorum"), read_quorum, "{change}");
     }
 }

@@ -249,7 +249,7 @@ async fn write_beside_a_failed_disk(setup: Setup) {
 
 #[tokio::test(start_paused = true)]
 async fn writes_go_on_while_one_of_three_nodes_has_neither_disk_nor_memory() {
-    write_beside_a_failed_disk(setup(3).with(|config| config.read_quorum = 1)).await;
+    write_beside_a_failed_disk(setup(3).with(|config| config.read_quorum = Some(1))).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,8 @@ use crate::support::rng::SeededRng;
 /// Defines [`Feature`] from a table, which has the percentage of the seeds that draw each.
 macro_rules! features {
     ($($(#[$doc:meta])* $name:ident $percent:literal,)*) => {
-        /// One way in which a seed differs from three idle nodes with logs and the default settings.
+        /// One way in which a seed differs from three idle nodes with R = 1, and logs that are synced every second.
+        /// Most seeds draw the features that make these settings the defaults.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub(crate) enum Feature {
             $($(#[$doc])* $name,)*
@@ -30,7 +31,7 @@ features! {
     // Settings. A feature comes after those that it needs or excludes.
     SingleNode 18,
     FiveNodes 50,
-    StrictReads 50,
+    StrictReads 70,
     WritesToAll 18,
     NoDirectory 15,
     SnapshotsOnly 20,

@@ -65,7 +65,7 @@ impl Plan {
         self.has(Feature::EvictsAllKeys) || self.has(Feature::EvictsVolatileKeys) && has_expiry(key)
     }
 
-    /// All that differs from the defaults.
+    /// The settings of its features.
     pub(super) fn settings(self) -> Vec<Assignment> {
         let cold_bytes_max = if self.has(Feature::SmallColdLimit) { "1mb" } else { "1gb" };
         let of_features = [

@@ -144,7 +144,7 @@ pub(super) async fn a_write_below_one_that_had_ended_is_repeated() {
 /// The proposer has promised, and a SET above its ballot ends. Only then a slow clock stamps one below it, which the prepare finds.
 #[tokio::test(start_paused = true)]
 pub(super) async fn an_update_does_not_put_a_write_before_one_that_had_ended() {
-    let setup = majorities(4, 3).with_two_rounds().with(|config| config.read_quorum = 1);
+    let setup = majorities(4, 3).with_two_rounds().with(|config| config.read_quorum = Some(1));
     let (cluster, [proposer, second, behind, ahead]) = start(setup).await;
     cluster.set_skew_ms(proposer, 1_000);
     cluster.set_skew_ms(ahead, 2_000);

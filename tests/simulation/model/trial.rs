@@ -68,7 +68,7 @@ impl Trial {
         let cluster = &self.environment().cluster;
         let number = self.connections.fetch_add(1, Ordering::Relaxed);
         let mut connection = Connection { client: cluster.connect(node), trial: Arc::clone(self), number, node };
-        if cluster.config.read_quorum < read_quorum.min(cluster.config.replication_factor) {
+        if cluster.config.effective_read_quorum() < read_quorum.min(cluster.config.replication_factor) {
             connection.prepare(&format!("QUORUM READ {read_quorum}")).await?;
         }
         Some(connection)

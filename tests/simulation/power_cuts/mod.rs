@@ -57,7 +57,7 @@ pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
     history.log(format!(
         "{maintenance:?} with {files:?} on {} nodes, R = {}, rules {:?}, cold values: {}",
         setup.config.nodes.len(),
-        setup.config.read_quorum,
+        setup.config.effective_read_quorum(),
         setup.config.hash_tags.to_string(),
         setup.cold_bytes_max > 0
     ));

@@ -66,7 +66,7 @@ impl Clients {
         self.connections += 1;
         let mut client = self.cluster.connect(node);
         let config = &self.cluster.config;
-        let own_quorum = (config.read_quorum == 1).then(|| format!("QUORUM READ {}", config.write_quorum));
+        let own_quorum = (config.effective_read_quorum() == 1).then(|| format!("QUORUM READ {}", config.write_quorum));
         let log = Arc::clone(&self.log);
         let (sender, mut pipelines) = mpsc::channel::<Vec<Command>>(PIPELINES_MAX);
         self.tasks.spawn(async move {

@@ -87,7 +87,7 @@ fn draw_setup(rng: &mut SeededRng) -> Setup {
 }
 
 fn describe(Setup { config, fast_paths, part_keys, disks, .. }: &Setup) -> String {
-    let quorum = (config.replication_factor, config.write_quorum, config.read_quorum);
+    let quorum = (config.replication_factor, config.write_quorum, config.effective_read_quorum());
     format!(
         "{} nodes, N/W/R {quorum:?}, timeout {} ms, one round: {}, overlap after {:?}, keys of a part: {part_keys:?}, disks: {disks:?}",
         config.nodes.len(),

@@ -58,7 +58,7 @@ impl Setup {
         let config = ClusterConfig {
             replication_factor: n,
             write_quorum: w,
-            read_quorum: r,
+            read_quorum: Some(r),
             virtual_nodes: 16,
             request_timeout_ms: 200,
             sync_timeout_ms: 0,

@@ -36,11 +36,24 @@ impl Consistency {
     }
 }
 
+/// R for so many `replicas` and this `write` quorum. Unless it was `chosen`, it is the least that meets every write quorum.
+/// If W is no majority, no R makes reads strict, so the default is the fastest.
+pub(crate) fn read_quorum_for(replicas: u16, write: u16, chosen: Option<u16>) -> u16 {
+    let default = if 2 * write > replicas { replicas - write + 1 } else { 1 };
+    chosen.unwrap_or(default).min(replicas)
+}
+
 impl ClusterConfig {
+    /// R as it was chosen, or else as it follows from N and W.
+    #[must_use]
+    pub fn effective_read_quorum(&self) -> u16 {
+        read_quorum_for(self.replication_factor, self.write_quorum, self.read_quorum)
+    }
+
     /// What this cluster promises.
     #[must_use]
     pub fn consistency(&self) -> Consistency {
-        Consistency::of(self.replication_factor, self.write_quorum, self.read_quorum)
+        Consistency::of(self.replication_factor, self.write_quorum, self.effective_read_quorum())
     }
 }
 
@@ -75,6 +88,24 @@ mod tests {
                 let formula: String = (1..=n).map(|r| letter(Consistency::of(n, w, r))).collect();
                 assert_eq!(formula, *row, "N = {n}, W = {w}");
             }
+        }
+    }
+
+    #[test]
+    fn reads_meet_a_majority_of_writes_unless_r_was_chosen() {
+        for (replicas, write, chosen, read) in [
+            (1, 1, None, 1),
+            (2, 2, None, 1),
+            (3, 2, None, 2),
+            (3, 3, None, 1),
+            (5, 3, None, 3),
+            (5, 4, None, 2),
+            (3, 1, None, 1),
+            (4, 2, None, 1),
+            (3, 2, Some(1), 1),
+            (1, 1, Some(2), 1),
+        ] {
+            assert_eq!(read_quorum_for(replicas, write, chosen), read, "N = {replicas}, W = {write}, {chosen:?}");
         }
     }
 

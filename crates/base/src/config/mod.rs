@@ -63,6 +63,7 @@ pub use self::{
     values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate, parse_permissions},
 };
 pub use assignment::Assignment;
+pub(crate) use consistency::read_quorum_for;
 pub use input_limits::QUERY_BUFFER_BYTES_MIN;
 pub use named_files::find_file;
 pub use output_limits::parse_bytes;
@@ -83,9 +84,8 @@ pub struct ClusterConfig {
     /// With 2 W > N, a write acknowledged later always beats one acknowledged earlier. 1 to N; by default the majority
     /// of N.
     pub write_quorum: u16,
-    /// R: how many nodes a read queries. 1 is fastest, and needs only this node if it keeps the key; R + W > N
-    /// (and R > 1) shows every acknowledged write. 1 to N; 1 by default.
-    pub read_quorum: u16,
+    /// R, if the user has chosen it: how many nodes a read queries. 1 to N. [`Self::effective_read_quorum`] has the default.
+    pub read_quorum: Option<u16>,
     /// Whether a run of the same command in a pipeline of a strict connection keeps its order across keys. It applies to the
     /// clients of this node, so it can be changed node by node. False by default.
     pub ordered_pipelines: bool,
@@ -189,7 +189,7 @@ impl ClusterConfig {
             name: defaults::NAME.to_owned(),
             replication_factor: 1,
             write_quorum: 1,
-            read_quorum: defaults::READ_QUORUM,
+            read_quorum: None,
             ordered_pipelines: false,
             virtual_nodes: defaults::VIRTUAL_NODES,
             request_timeout_ms: defaults::REQUEST_TIMEOUT_MS,
@@ -298,7 +298,6 @@ impl ClusterConfig {
 mod defaults {
     pub(super) const NAME: &str = "ringkv";
     pub(super) const REPLICATION_FACTOR: u16 = 3;
-    pub(super) const READ_QUORUM: u16 = 1;
     pub(super) const VIRTUAL_NODES: u32 = 256;
     pub(super) const REQUEST_TIMEOUT_MS: u64 = 1000;
     pub(super) const MAX_CLOCK_DRIFT_MS: u64 = 60_000;

@@ -304,8 +304,8 @@ rows! {
     replication_factor, Kind::Replicas, effect(Shared), by_default("3, or all nodes if fewer");
     /// W: how many nodes have a write before it is acknowledged.
     write_quorum, Kind::Quorum, effect(Shared), by_default("majority of N");
-    /// R: how many nodes a read asks.
-    read_quorum, Kind::Quorum, effect(Shared);
+    /// R: how many nodes a read asks. With the default, it sees every acknowledged write.
+    read_quorum, Kind::Quorum, effect(Shared), by_default("N - W + 1, or 1 if W is no majority"), page("consistency.md");
     /// How many positions each node has on the ring. More positions make the shares more even, and the slot map longer.
     virtual_nodes, Number::of(&VIRTUAL_NODES), effect(Shared);
     /// How long a node waits for a reply from another node.

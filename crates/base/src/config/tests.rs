@@ -37,7 +37,7 @@ fn assert_mistake(result: Result<LoadedConfig, ConfigError>, line: usize, parts:
 fn missing_settings_get_the_documented_defaults() {
     let LoadedConfig { cluster, server } = three_nodes("").unwrap();
     assert_eq!(cluster.name, "ringkv");
-    assert_eq!((cluster.replication_factor, cluster.write_quorum, cluster.read_quorum), (3, 2, 1));
+    assert_eq!((cluster.replication_factor, cluster.write_quorum, cluster.effective_read_quorum()), (3, 2, 2));
     assert_eq!(cluster.virtual_nodes, 256);
     assert_eq!(cluster.request_timeout(), Duration::from_secs(1));
     assert_eq!(cluster.max_clock_drift(), Duration::from_mins(1));
@@ -67,7 +67,7 @@ fn every_setting_reaches_the_configuration() {
         [server]\nworker_threads = 3\nmax_clients = 50\nmax_value_bytes = 4096\nhint_bytes_max = 1000000\nanti_entropy_interval_ms = 0";
     let LoadedConfig { cluster, server } = three_nodes(settings).unwrap();
     assert_eq!(cluster.name, "prod");
-    assert_eq!((cluster.replication_factor, cluster.write_quorum, cluster.read_quorum), (2, 1, 2));
+    assert_eq!((cluster.replication_factor, cluster.write_quorum, cluster.read_quorum), (2, 1, Some(2)));
     assert_eq!((cluster.virtual_nodes, cluster.request_timeout_ms), (64, 250));
     assert_eq!((cluster.max_clock_drift_ms, cluster.sync_timeout(), cluster.hint_ttl_ms), (500, None, 5000));
     assert_eq!(format!("{:?}", cluster.read_repair_chance), "0.5");
@@ -126,7 +126,7 @@ fn the_sample_file_is_good() {
     let text = include_str!("../../../../cluster.toml");
     let LoadedConfig { cluster, server } = parse(text).unwrap();
     assert_eq!(cluster.nodes.len(), 3);
-    assert_eq!((cluster.replication_factor, cluster.write_quorum, cluster.read_quorum), (3, 2, 1));
+    assert_eq!((cluster.replication_factor, cluster.write_quorum, cluster.effective_read_quorum()), (3, 2, 2));
     let defaults = three_nodes("").unwrap().cluster;
     assert_eq!(format!("{cluster:?}"), format!("{defaults:?}"), "the sample spells out the defaults");
     assert_eq!(server, ServerConfig { worker_threads: 1, ..ServerConfig::default() });

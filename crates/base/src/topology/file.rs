@@ -39,7 +39,11 @@ struct InitialCluster {
     nodes: Vec<String>,
     replication_factor: u16,
     write_quorum: u16,
+    /// R if it was chosen, and otherwise 1.
     read_quorum: u16,
+    /// Whether an R of 1 was chosen. The files of 0.6.0 do not tell, so their nodes become strict.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reads_one_copy: bool,
     virtual_nodes: u32,
     request_timeout_ms: u64,
     max_clock_drift_ms: u64,
@@ -60,7 +64,8 @@ impl TopologyFile {
             nodes: config.nodes.iter().map(|node| node.id.to_string()).collect(),
             replication_factor: config.replication_factor,
             write_quorum: config.write_quorum,
-            read_quorum: config.read_quorum,
+            read_quorum: config.read_quorum.unwrap_or(1),
+            reads_one_copy: config.read_quorum == Some(1),
             virtual_nodes: config.virtual_nodes,
             request_timeout_ms: config.request_timeout_ms,
             max_clock_drift_ms: config.max_clock_drift_ms,
@@ -93,10 +98,11 @@ impl TopologyFile {
 
     /// The configuration that the cluster began with. What nodes do not tell each other is taken from `own`.
     ///
-    /// Nodes may differ in R, so `own` can raise it. It cannot lower it, because a file that only has passwords says 1.
+    /// Nodes may differ in R. If both have chosen it, the higher one counts.
     #[must_use]
     pub fn config(&self, own: ClusterConfig) -> ClusterConfig {
         let initial = &self.initial;
+        let chosen_read = (initial.read_quorum > 1 || initial.reads_one_copy).then_some(initial.read_quorum);
         let node = |(name, number): (&String, u16)| {
             let addr = self.state.member(NodeNumber(number)).map(|member| member.address.clone());
             NodeConfig { id: name.as_str().into(), addr: addr.unwrap_or_default(), announce: None }
@@ -107,7 +113,7 @@ impl TopologyFile {
             ports: VecMap::new(),
             replication_factor: initial.replication_factor,
             write_quorum: initial.write_quorum,
-            read_quorum: initial.read_quorum.max(own.read_quorum),
+            read_quorum: chosen_read.max(own.read_quorum),
             virtual_nodes: initial.virtual_nodes,
             request_timeout_ms: initial.request_timeout_ms,
             max_clock_drift_ms: initial.max_clock_drift_ms,

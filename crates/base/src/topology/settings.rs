@@ -31,7 +31,7 @@ pub struct Settings {
     pub replication_factor: u16,
     /// W.
     pub write_quorum: u16,
-    /// R; until it is set, each node has that of its own configuration.
+    /// R; until it is set, each node has that of its own configuration, or else the default for N and W.
     pub read_quorum: Option<u16>,
     /// The positions of each node on the ring.
     pub virtual_nodes: u32,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::sealed_secret::SealedSecret;
 use super::settings::Settings;
 use super::{AddressBook, Member, Quorum, Topology, Versioned};
-use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
+use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret, read_quorum_for};
 use crate::hash_tags::{HashTags, Tagging};
 use crate::ring::{Layout, NodeId, NodeNumber, RingNode, cached_ring};
 
@@ -327,7 +327,7 @@ impl ClusterState {
                 changes: self.settings.tag_changes.unwrap_or(0),
                 former: self.former_tags.clone(),
             },
-            quorum: Quorum { replicas, write, read: read_quorum.unwrap_or(config.read_quorum).min(replicas) },
+            quorum: Quorum { replicas, write, read: read_quorum_for(replicas, write, read_quorum.or(config.read_quorum)) },
             numbers: self.members.iter().map(MemberState::number).collect(),
             members: Versioned::new(self.members.iter().map(member).collect()),
             places: places.into(),

@@ -100,7 +100,7 @@ fn facts(LoadedConfig { cluster, server }: &LoadedConfig, nodes: &[ServerConfig]
         .filter(|user| user.rules.reveal().split_whitespace().filter_map(|rule| rule.strip_prefix('>')).any(is_weak));
     Facts {
         addresses: cluster.nodes.iter().map(|node| node.announced().to_owned()).collect(),
-        quorum: (cluster.replication_factor, cluster.write_quorum, cluster.read_quorum),
+        quorum: (cluster.replication_factor, cluster.write_quorum, cluster.effective_read_quorum()),
         has_log: nodes.iter().all(|node| node.disk().is_some_and(|disk| disk.appendonly)),
         limits_memory: nodes.iter().all(|node| node.maxmemory > 0),
         has_cold_values: nodes.iter().all(|node| node.cold_bytes_max > 0),
@@ -121,7 +121,7 @@ fn facts(LoadedConfig { cluster, server }: &LoadedConfig, nodes: &[ServerConfig]
 /// A summary of a valid configuration.
 fn summary(config: &LoadedConfig) -> String {
     let LoadedConfig { cluster, server } = config;
-    let ClusterConfig { replication_factor: n, write_quorum: w, read_quorum: r, .. } = cluster;
+    let (n, w, r) = (cluster.replication_factor, cluster.write_quorum, cluster.effective_read_quorum());
     let mut lines = vec![
         format!("cluster {}: nodes = {}, N = {n}, W = {w}, R = {r}", cluster.name, cluster.nodes.len()),
         format!("promise: {}", cluster.consistency()),
@@ -183,9 +183,9 @@ mod tests {
     fn check_says_what_the_sample_promises() {
         let shown = summary(&sample());
         for part in [
-            "cluster ringkv: nodes = 3, N = 3, W = 2, R = 1\n",
-            "promise: eventually consistent; of two acknowledged writes the later one wins\n",
-            "of a key's 3 replicas, 1 may be down for writes and 2 for reads\n",
+            "cluster ringkv: nodes = 3, N = 3, W = 2, R = 2\n",
+            "promise: linearizable per key\n",
+            "of a key's 3 replicas, 1 may be down for writes and 1 for reads\n",
             "clients: only from the node's own machine",
             "each node: worker threads = 1, clients <= 10000, bytes of a value <= 536870912\n",
             "  node-3  127.0.0.1:7003\n",

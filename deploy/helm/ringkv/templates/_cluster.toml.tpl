@@ -13,7 +13,6 @@
 {{- end -}}
 [cluster]
 name = "{{ $name }}"
-read_quorum = 2
 {{- range $key, $value := .Values.settings }}
 {{- if has $key $inClusterTable }}
 {{ include "ringkv.setting" (list $key $value) }}

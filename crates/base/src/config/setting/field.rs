@@ -75,7 +75,7 @@ macro_rules! optional_fields {
 
 optional_fields!(bool, String, SaveRules);
 
-/// A port, where 0 is none.
+/// A port or a quorum, where 0 is none.
 impl Field for Option<u16> {
     fn set(&mut self, value: &[u8], _: Source) -> Result<(), String> {
         *self = Some(parse(value)?).filter(|&port| port > 0);

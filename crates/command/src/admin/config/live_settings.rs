@@ -95,7 +95,7 @@ fn of_cluster(server: &Server) -> ClusterConfig {
     ClusterConfig {
         replication_factor: quorum.replicas,
         write_quorum: quorum.write,
-        read_quorum: quorum.read,
+        read_quorum: Some(quorum.read),
         virtual_nodes: membership.settings.virtual_nodes,
         move_rate: membership.move_rate.unwrap_or(configured.move_rate),
         maxmemory_policy: server.node.memory.policy(),
