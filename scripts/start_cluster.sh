@@ -130,10 +130,8 @@ TOML
 }
 
 check_config() {
-    local complaint settings=()
-    # Settings such as appendfsync are valid only with a directory, which this script is going to give the nodes.
-    if [[ -z $IN_MEMORY ]] && ! is_configured dir; then settings=("RINGKV_DIR=$DIR/data"); fi
-    complaint=$(env "${settings[@]}" "$BIN" check --config "$CONFIG" </dev/null 2>&1 9>&-) || die "ringkv refuses $CONFIG:"$'\n'"$complaint"
+    local complaint
+    complaint=$("$BIN" check --config "$CONFIG" </dev/null 2>&1 9>&-) || die "ringkv refuses $CONFIG:"$'\n'"$complaint"
 }
 
 # Prints id and address of every [[nodes]] table, separated by a tab. Expects a file that has passed `ringkv check`.
@@ -199,8 +197,8 @@ is_configured() {
 # Sets DATA. A node refuses the data of a cluster with another name or ring, so each such cluster gets a directory of its own.
 choose_data() {
     local sum
-    if is_configured dir; then
-        [[ -z $FRESH$IN_MEMORY ]] || die "the setting dir names a directory, so --fresh and --in-memory do not apply"
+    if is_configured dir || is_configured in_memory; then
+        [[ -z $FRESH$IN_MEMORY ]] || die "the setting dir or in_memory says where the data are, so --fresh and --in-memory do not apply"
         return
     fi
     sum=$(sed 's/#.*//' "$CONFIG" | tr -d " \t\r\"'" | grep -E '^(name|id|replication_factor|virtual_nodes)=' | LC_ALL=C sort | cksum)
@@ -235,10 +233,14 @@ log_of() {
 
 # launch POSITION: starts the node in its own session, so that it keeps running when this script exits or the terminal is closed.
 launch() {
-    local log port options=()
+    local log port options=() variables=()
     log=$(log_of "${IDS[$1]}")
     if [[ -n $THREADS ]]; then options+=(--threads "$THREADS"); fi
-    if [[ -n $DATA ]]; then options+=(--dir "$DATA/${IDS[$1]//\//_}"); fi
+    if [[ -n $DATA ]]; then
+        options+=(--dir "$DATA/${IDS[$1]//\//_}")
+    elif ! is_configured dir && ! is_configured in_memory; then
+        variables+=(RINGKV_IN_MEMORY=yes)
+    fi
     if ! is_configured http; then
         # With port 0 the system chooses a free one.
         port=$(further_port "$1" "$HTTP_PORT_OFFSET" 127.0.0.1)
@@ -251,7 +253,7 @@ launch() {
         if ((port)); then SENTINELS+=("${HOSTS[$1]}:$port"); fi
     fi
     LAUNCHED+=("$1")
-    setsid "$BIN" --config "$CONFIG" --node "${IDS[$1]}" "${options[@]}" </dev/null >>"$log" 2>&1 9>&- &
+    env "${variables[@]}" setsid "$BIN" --config "$CONFIG" --node "${IDS[$1]}" "${options[@]}" </dev/null >>"$log" 2>&1 9>&- &
     PIDS[$1]=$!
     write_state
 }

@@ -67,10 +67,9 @@ pub(super) fn restore(
             replica.store.cold().set_bytes_max(storage.cold_bytes_max);
             (Some((data, storage.disk().expect("it has a directory"))), storage.maxmemory)
         }
-        // A file alone cannot be refused for this, since the directory may come from a flag.
         None if settings.cold_bytes_max > 0 => {
             return Err(
-                std::io::Error::other("`cold_bytes_max` needs a directory; name one with `dir` or --dir").into()
+                std::io::Error::other("`cold_bytes_max` needs a directory; leave out either it or `in_memory`").into()
             );
         }
         None => (None, settings.maxmemory),

@@ -28,7 +28,7 @@ pub(crate) struct Layout {
     pub(crate) request_timeout_ms: u64,
     /// More lines for `[cluster]`.
     pub(crate) settings: String,
-    /// More lines for `[server]`.
+    /// More lines for `[server]`. Unless these or a flag name a directory, the nodes have none.
     pub(crate) server: String,
     /// The lines of `[hash_tags]`.
     pub(crate) hash_tags: String,
@@ -80,9 +80,10 @@ impl Layout {
     /// The same for a node that reaches the nodes at the ports `reached`.
     fn text_with_proxies(&self, ports: &[u16], reached: &[u16]) -> String {
         let Self { replication_factor, write_quorum, read_quorum, request_timeout_ms, settings, server, .. } = self;
+        let in_memory = !server.lines().any(|line| line.trim_start().starts_with("dir"));
         let mut text = format!(
             "[cluster]\nreplication_factor = {replication_factor}\nwrite_quorum = {write_quorum}\nread_quorum = {read_quorum}\n\
-             request_timeout_ms = {request_timeout_ms}\n{settings}\n[server]\nworker_threads = 2\n{server}\n"
+             request_timeout_ms = {request_timeout_ms}\n{settings}\n[server]\nworker_threads = 2\nin_memory = {in_memory}\n{server}\n"
         );
         if !self.hash_tags.is_empty() {
             text = format!("{text}[hash_tags]\n{}\n", self.hash_tags);

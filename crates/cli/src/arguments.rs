@@ -26,7 +26,7 @@ const EXAMPLES: &str = "\
 Examples:
   ringkv                                         One node on 127.0.0.1:6379, without a file
   RINGKV_REQUIREPASS=s3cret ringkv --bind 0.0.0.0 The same, for other machines that know a password
-  ringkv --dir data --http 127.0.0.1:8001        One node with its data on disk, and a dashboard
+  ringkv --in-memory --http 127.0.0.1:8001       One node that keeps nothing on disk, with a dashboard
   ringkv redis.conf                              One node with the settings of a Redis
   ringkv --save 60 1 --timeout 300               The same by flags, as for redis-server
   ringkv init 10.0.0.1 10.0.0.2 10.0.0.3         Write the files of an encrypted cluster

@@ -92,6 +92,10 @@ impl CommandLine {
                     return Some(bind_address(first).map_or((*first).into(), |address| address.to_string().into()));
                 }
             }
+            "in-memory" if values.is_empty() => {
+                let is_switch = |text: &str| ["yes", "no"].iter().any(|word| text.eq_ignore_ascii_case(word));
+                return Some(next_text(rest, is_switch).unwrap_or_else(|| "yes".to_owned()).into());
+            }
             _ => {}
         }
         let value = match values.is_empty() {

@@ -33,9 +33,12 @@ impl ServeArguments {
         if self.node.as_deref().is_some_and(is_listed) {
             return Ok(None);
         }
-        let Some(dir) = self.settings.alone().dir.or_else(|| self.directory_below(file.as_ref()?)) else {
-            return Ok(None);
+        let given = self.settings.alone();
+        let dir = match &file {
+            Some(file) if given.dir.is_none() && !given.in_memory => self.directory_below(file),
+            _ => given.directory(&self.name_of_single_node()),
         };
+        let Some(dir) = dir else { return Ok(None) };
         let Some(topology) = TopologyFile::load(&dir).map_err(failure)? else { return Ok(None) };
         let member = topology.state.member(topology.node()).ok_or_else(|| failure("the directory names no member"))?;
         if let Some(name) = self.node.as_ref().filter(|name| **name != member.name) {
@@ -48,9 +51,11 @@ impl ServeArguments {
     }
 
     /// The directory of a member that `file` does not list, at or below the file's `dir`: the one that is named after
-    /// `--node`, or without that argument the only one.
+    /// `--node`, or without that argument the only one. Among the default directories, only a name tells.
     fn directory_below(&self, file: &LoadedConfig) -> Option<PathBuf> {
-        let parent = file.server.dir.as_ref()?;
+        let Some(parent) = file.server.dir.as_ref().filter(|_| !file.server.in_memory) else {
+            return file.server.directory(self.node.as_ref()?);
+        };
         let of_node = |name: &str| {
             let mut own = file.clone();
             own.cluster.nodes = vec![NodeConfig { id: name.into(), addr: String::new(), announce: None }];

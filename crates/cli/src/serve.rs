@@ -42,7 +42,7 @@ impl ServeArguments {
             [] => self.options(config),
             files => self.options_with_redis_conf(files, &mut warnings),
         }?;
-        warnings.extend(persistence_warning(&options.server, !redis_conf.is_empty()).map(str::to_owned));
+        warnings.extend(persistence_warning(&options.server).map(str::to_owned));
         Ok((options, warnings))
     }
 
@@ -84,7 +84,11 @@ impl ServeArguments {
             Some(file) => self.load_cluster(file)?,
             None => self.single_node()?,
         };
-        self.finish(loaded, node, config)
+        let name = match config {
+            Some(_) => loaded.cluster.nodes[node.as_usize()].id.to_string(),
+            None => self.name_of_single_node(),
+        };
+        self.finish(loaded, (node, &name), config)
     }
 
     /// Combines these arguments with the `files` of a redis.conf, and adds what differs from Redis to `warnings`.
@@ -106,17 +110,23 @@ impl ServeArguments {
         let (single, node) = self.single_node()?;
         config.cluster.nodes = single.cluster.nodes;
         warnings.extend(own.iter().map(|warning| format!("{shown}: {warning}")));
-        self.finish(config, node, files.iter().copied().find(|&file| file != STANDARD_INPUT))
+        let name = self.name_of_single_node();
+        self.finish(config, (node, &name), files.iter().copied().find(|&file| file != STANDARD_INPUT))
+    }
+
+    /// The name of the default directory of a node without a cluster.toml. Its port tells it from others on the machine.
+    pub(super) fn name_of_single_node(&self) -> String {
+        self.node.clone().unwrap_or_else(|| self.port_or(DEFAULT_PORT).to_string())
     }
 
     fn finish(
         self,
         mut loaded: LoadedConfig,
-        node: NodeNumber,
+        (node, name): (NodeNumber, &str),
         config: Option<&Path>,
     ) -> Result<ServeOptions, Failure> {
         let seeds = self.seeds.clone();
-        self.apply(&mut loaded, node)?;
+        self.apply_as(&mut loaded, node, name)?;
         let LoadedConfig { cluster, server } = loaded;
         let config_file = config.map(path::absolute).transpose().map_err(|error| Failure::from_error(&error))?;
         Ok(ServeOptions { cluster, node, server, config_file, joined: None, seeds })
@@ -124,6 +134,12 @@ impl ServeArguments {
 
     /// Lets these arguments outrank the settings of `node`, and checks the result.
     pub(super) fn apply(self, loaded: &mut LoadedConfig, node: NodeNumber) -> Result<(), ConfigError> {
+        let id = loaded.cluster.nodes[node.as_usize()].id.clone();
+        self.apply_as(loaded, node, id.as_str())
+    }
+
+    /// As [`Self::apply`], for a node whose default directory has this `name`.
+    fn apply_as(self, loaded: &mut LoadedConfig, node: NodeNumber, name: &str) -> Result<(), ConfigError> {
         let mut acl_files = self.directives.acl_files;
         if !self.directives.lines.is_empty() {
             let conf =
@@ -143,6 +159,7 @@ impl ServeArguments {
         for file in &acl_files {
             read_acl_file(file, &mut loaded.cluster.users).map_err(ConfigError::without_file)?;
         }
+        loaded.server.dir = loaded.server.directory(name);
         if let Some(port) = self.settings.tls_port() {
             loaded.set_tls_port(node, port);
         }
@@ -171,7 +188,7 @@ impl ServeArguments {
     fn single_node(&self) -> Result<(LoadedConfig, NodeNumber), Failure> {
         let mut cluster = ClusterConfig::single_node();
         if let Some(id) = &self.node {
-            // Only a node with a directory can grow into a cluster, in which its name matters.
+            // Otherwise a node that was meant to be in a file would start as a cluster of its own.
             if self.settings.alone().dir.is_none() {
                 let advice = "name it with --config as well, or give the node a --dir";
                 return Err(Failure::usage_error(format!("--node {id} is a node of a file; {advice}")));
@@ -185,19 +202,13 @@ impl ServeArguments {
     }
 }
 
-/// The warning for settings with which Redis keeps its data and this node does not, or the other way round.
-fn persistence_warning(server: &ServerConfig, has_redis_conf: bool) -> Option<&'static str> {
-    match server {
-        ServerConfig { dir: None, save: None, .. } if has_redis_conf => Some(
-            "without `dir` this node keeps no data on disk, whereas Redis saves snapshots in its working directory; \
-             set `dir .` and `appendonly no` for that, or `save \"\"` if no data are to be kept",
-        ),
-        ServerConfig { dir: Some(_), save: Some(rules), appendonly: None, .. } if rules.0.is_empty() => Some(
-            "with `save \"\"` this node still keeps all data in the log in its `dir`, whereas Redis keeps none; \
-             set `appendonly no` for that, or `appendonly yes` if the data are to be kept",
-        ),
-        _ => None,
-    }
+/// The warning for settings with which this node keeps its data, and Redis does not.
+fn persistence_warning(server: &ServerConfig) -> Option<&'static str> {
+    let saves_nothing = server.appendonly.is_none() && server.save.as_ref().is_some_and(|rules| rules.0.is_empty());
+    (saves_nothing && server.dir.is_some()).then_some(
+        "with `save \"\"` this node still keeps all data in the log in its `dir`, whereas Redis keeps none; \
+         set `appendonly no` for that, or `appendonly yes` if the data are to be kept",
+    )
 }
 
 /// The only node of a cluster, or the only one with an address of this machine, or an error that asks for --node.
@@ -251,7 +262,8 @@ mod tests {
         let options = options(&[], None).unwrap();
         assert_eq!(options.cluster.nodes[0].addr, "127.0.0.1:6379");
         assert_eq!((options.node, options.cluster.replication_factor), (NodeNumber(0), 1));
-        assert_eq!((options.server, options.config_file), (ServerConfig::default(), None));
+        let defaults = ServerConfig { dir: Some("ringkv-data/6379".into()), ..ServerConfig::default() };
+        assert_eq!((options.server, options.config_file), (defaults, None));
     }
 
     #[test]
@@ -288,10 +300,8 @@ mod tests {
     #[test]
     fn arguments_outrank_the_file() {
         let options = options(&["--threads", "5", "--max-value-bytes", "2048"], Some(ONE_NODE)).unwrap();
-        assert_eq!(
-            options.server,
-            ServerConfig { worker_threads: 5, max_clients: 7, max_value_bytes: 2048, ..ServerConfig::default() }
-        );
+        let defaults = ServerConfig { dir: Some("ringkv-data/a".into()), ..ServerConfig::default() };
+        assert_eq!(options.server, ServerConfig { worker_threads: 5, max_clients: 7, max_value_bytes: 2048, ..defaults });
     }
 
     #[test]
@@ -332,7 +342,7 @@ mod tests {
     #[test]
     fn a_setting_that_would_have_no_effect_names_what_it_needs() {
         for (arguments, needed) in [
-            ("--appendfsync always", "--dir"),
+            ("--appendonly yes --in-memory", "`in_memory`"),
             ("--tls-cert-file c", "--tls-port"),
             ("--tls-replication yes", "--tls-port"),
             ("--tls-port 1 --tls-cert-file c", "--tls-key-file"),
@@ -345,12 +355,29 @@ mod tests {
     }
 
     #[test]
-    fn only_a_single_node_falls_back_on_the_working_directory() {
-        for arguments in [["--appendonly", "yes"], ["--save", "60 1"]] {
-            assert_eq!(options(&arguments, None).unwrap().server.dir, Some(".".into()));
-            assert!(options(&arguments, Some(ONE_NODE)).unwrap_err().message.contains("--dir"));
+    fn a_node_has_a_directory_unless_it_is_told_otherwise() {
+        let with_dir = ONE_NODE.replace("[server]", "[server]\ndir = 'data'");
+        let in_memory = ONE_NODE.replace("[server]", "[server]\nin_memory = true");
+        for (arguments, file, dir) in [
+            ("", None, Some("ringkv-data/6379")),
+            ("--port 7000", None, Some("ringkv-data/7000")),
+            ("--appendonly no", None, Some("ringkv-data/6379")),
+            ("--in-memory no", None, Some("ringkv-data/6379")),
+            ("--appendonly yes", None, Some(".")),
+            ("--in-memory", None, None),
+            ("--in-memory --dir data", None, None),
+            ("--save=", None, None),
+            ("--save= --appendonly no", None, None),
+            ("", Some(ONE_NODE), Some("ringkv-data/a")),
+            ("--appendonly yes", Some(ONE_NODE), Some("ringkv-data/a")),
+            ("--node node-2", Some(THREE_NODES), Some("ringkv-data/node-2")),
+            ("--in-memory", Some(&with_dir), None),
+            ("", Some(&in_memory), None),
+            ("--dir own", Some(&in_memory), Some("own")),
+        ] {
+            let server = options(&arguments.split_whitespace().collect::<Vec<_>>(), file).unwrap().server;
+            assert_eq!(server.dir, dir.map(PathBuf::from), "{arguments} {file:?}");
         }
-        assert_eq!(options(&["--appendonly", "no", "--save", ""], None).unwrap().server.dir, None);
     }
 
     #[test]

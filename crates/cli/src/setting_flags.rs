@@ -10,6 +10,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use ringkv_base::config::{Kind, LoadedConfig, ServerConfig, Setting, Source};
 
 const DIR: &str = "dir";
+const IN_MEMORY: &str = "in_memory";
 const MAXMEMORY: &str = "maxmemory";
 pub(super) const TLS_PORT: &str = "tls_port";
 
@@ -20,6 +21,9 @@ pub(super) struct SettingFlags(BTreeMap<&'static str, OsString>);
 impl SettingFlags {
     /// Lets these values outrank those in `config`.
     pub(super) fn apply(&self, config: &mut LoadedConfig) {
+        if self.0.contains_key(DIR) {
+            config.server.in_memory = false;
+        }
         for setting in Setting::all() {
             if let Some(value) = self.0.get(setting.key) {
                 setting.set(config, value.as_encoded_bytes(), Source::Flag).expect("it was checked when it was parsed");
@@ -95,7 +99,7 @@ fn argument(setting: &'static Setting, defaults: &LoadedConfig) -> Arg {
     let check = |value: OsString| {
         setting.set(&mut LoadedConfig::default(), value.as_encoded_bytes(), Source::Flag).map(|()| value)
     };
-    Arg::new(setting.key)
+    let argument = Arg::new(setting.key)
         .long(setting.flag.as_str())
         .env(setting.variable.as_str())
         .hide_env_values(matches!(setting.kind, Kind::Password))
@@ -104,5 +108,6 @@ fn argument(setting: &'static Setting, defaults: &LoadedConfig) -> Arg {
         .allow_negative_numbers(true)
         .help(format!("{} [{}] [default: {}]", setting.meaning, setting.legal_values(), setting.default_in(defaults)))
         .help_heading(setting.heading.unwrap_or("Further settings"))
-        .hide_short_help(setting.heading.is_none())
+        .hide_short_help(setting.heading.is_none());
+    if setting.key == IN_MEMORY { argument.num_args(0..=1).default_missing_value("yes") } else { argument }
 }

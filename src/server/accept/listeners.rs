@@ -114,7 +114,7 @@ impl Listeners {
 }
 
 fn bind_unix_socket(path: &Path, settings: &ServerConfig) -> Result<UnixSocket, ServeError> {
-    UnixSocket::bind(path, settings.dir.as_deref(), settings.unixsocketperm, BACKLOG).map_err(|source| {
+    UnixSocket::bind(path, settings.socket_directory(), settings.unixsocketperm, BACKLOG).map_err(|source| {
         ServeError::Bind {
             address: path.display().to_string(),
             advice: match source.kind() {

@@ -1,8 +1,11 @@
 //! The settings of persistence, and the defaults that depend on each other.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{AppendFsync, SaveRules, ServerConfig};
+
+/// The folder in the working directory that has the directories of nodes without `dir`.
+const DEFAULT_PARENT: &str = "ringkv-data";
 
 /// The settings of persistence.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,6 +35,24 @@ impl DiskConfig {
 }
 
 impl ServerConfig {
+    /// The directory of the node: `dir`, or else one that has this `name`. `None` if the node is to keep nothing on disk.
+    #[must_use]
+    pub fn directory(&self, name: &str) -> Option<PathBuf> {
+        let saves_nothing = self.appendonly != Some(true) && self.save.as_ref().is_some_and(|rules| rules.0.is_empty());
+        match &self.dir {
+            _ if self.in_memory => None,
+            None if saves_nothing => None,
+            None => Some(Path::new(DEFAULT_PARENT).join(directory_name(name))),
+            Some(dir) => Some(dir.clone()),
+        }
+    }
+
+    /// The directory that has a relative `unixsocket`. Clients do not look for one in the default directory.
+    #[must_use]
+    pub fn socket_directory(&self) -> Option<&Path> {
+        self.dir.as_deref().filter(|dir| dir.parent() != Some(Path::new(DEFAULT_PARENT)))
+    }
+
     /// How the node keeps its data on disk; `None` if it keeps them in memory alone.
     #[must_use]
     pub fn disk(&self) -> Option<DiskConfig> {
@@ -43,16 +64,22 @@ impl ServerConfig {
         })
     }
 
-    /// Refuses settings that promise data on disk without saying where.
+    /// Refuses settings that promise data on disk at a node that has no directory.
     pub(super) fn check_disk(&self) -> Result<(), String> {
         let key = match self {
             Self { dir: Some(_), .. } => return Ok(()),
             Self { appendonly: Some(true), .. } => "appendonly",
-
-            Self { appendfsync: AppendFsync::Always, .. } => "appendfsync",
             Self { save: Some(rules), .. } if !rules.0.is_empty() => "save",
             _ => return Ok(()),
         };
-        Err(format!("`{key}` needs a directory for the data; name one with `dir` or --dir"))
+        Err(format!("`{key}` needs a directory for the data; leave out either it or `in_memory`"))
+    }
+}
+
+/// A node's id as one component of a path, different for each id.
+pub(super) fn directory_name(id: &str) -> String {
+    match id {
+        "." | ".." => id.replace('.', "%2E"),
+        _ => id.replace('%', "%25").replace('/', "%2F"),
     }
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use toml::{Spanned, Value};
 
+use super::disk::directory_name;
 use super::named_files::{find_file, is_hidden};
 use super::nodes::NodeTables;
 use super::numeric_setting::{NAME_BYTES_MAX, NumericSetting, SECRET_BYTES_MAX};
@@ -133,14 +134,6 @@ impl ClusterConfig {
         }
         config.apply_default_secret();
         Ok(config)
-    }
-}
-
-/// A node's id as one component of a path, different for each id.
-fn directory_name(id: &str) -> String {
-    match id {
-        "." | ".." => id.replace('.', "%2E"),
-        _ => id.replace('%', "%25").replace('/', "%2F"),
     }
 }
 

@@ -130,8 +130,11 @@ server_settings! {
     appendonly: Option<bool> = None, Kind::Switch, effect(Disk), heading(STORAGE), by_default("yes with a directory");
     /// When the log is synchronised with the disk.
     appendfsync: AppendFsync = AppendFsync::default(), Kind::Choice(AppendFsync::WORDS), effect(Disk), heading(STORAGE);
-    /// Where the node keeps its data, which is otherwise only in memory. In cluster.toml, each node appends its id.
-    dir: Option<PathBuf> = None, Kind::Path, heading(STORAGE), page("persistence.md");
+    /// Where the node keeps its data. In cluster.toml, each node appends its id.
+    dir: Option<PathBuf> = None, Kind::Path,
+        heading(STORAGE), by_default("ringkv-data/ID, or ringkv-data/PORT for a single node"), page("persistence.md");
+    /// Whether the node has no directory, whatever `dir` says. It then loses its data when it stops. The flag needs no value.
+    in_memory: bool = false, Kind::Switch, of_machine(), heading(STORAGE), page("persistence.md#choosing-less");
     /// The memory at which `maxmemory_policy` applies; 0 is no limit.
     maxmemory: u64 = 0, Kind::Memory, effect(MemoryLimit), heading(STORAGE), page("memory.md");
     /// How many bytes of unused values may move to the disk when `maxmemory` is reached; 0 keeps all in memory.

@@ -45,7 +45,8 @@ impl Pod {
         let needs = |what: &str| Failure::usage_error(format!("ringkv: a pod needs {what}"));
         let config = config.ok_or_else(|| needs("--config, with its first pods as the nodes"))?;
         let name = serve.node.clone().ok_or_else(|| needs("its name as --node"))?;
-        let dir = serve.settings.alone().dir.ok_or_else(|| needs("--dir, a directory within its volume"))?;
+        let dir = Some(serve.settings.alone()).filter(|given| !given.in_memory).and_then(|given| given.dir);
+        let dir = dir.ok_or_else(|| needs("--dir, a directory within its volume, and no --in-memory"))?;
         serve.announce.as_ref().ok_or_else(|| needs("--announce, with its name in the DNS"))?;
 
         let founders = ClusterConfig::load(config)?.cluster.nodes;

@@ -109,7 +109,7 @@ fn of_directories(config: &LoadedConfig) -> Option<(NamedRing, String)> {
     let saved = config.cluster.node_numbers().filter_map(|node| {
         let mut own = config.clone();
         own.select_node(node);
-        let directory = own.server.dir?;
+        let directory = own.server.directory(config.cluster.nodes[node.as_usize()].id.as_str())?;
         let saved = TopologyFile::load(&directory).ok()??;
         (saved.is_of(&config.cluster, node) && saved.state.epoch > 0).then_some((saved.state, directory))
     });
