@@ -197,10 +197,12 @@ is_configured() {
 # Sets DATA. A node refuses the data of a cluster with another name or ring, so each such cluster gets a directory of its own.
 choose_data() {
     local sum
-    if is_configured dir || is_configured in_memory; then
-        [[ -z $FRESH$IN_MEMORY ]] || die "the setting dir or in_memory says where the data are, so --fresh and --in-memory do not apply"
+    if is_configured dir; then
+        [[ -z $FRESH$IN_MEMORY ]] || die "the setting dir names a directory, so --fresh and --in-memory do not apply"
         return
     fi
+    # The flag --dir would outrank this setting.
+    if grep -Eq '^[[:blank:]]*in_memory[[:blank:]]*=[[:blank:]]*.?(true|yes)' "$CONFIG"; then IN_MEMORY=yes; fi
     sum=$(sed 's/#.*//' "$CONFIG" | tr -d " \t\r\"'" | grep -E '^(name|id|replication_factor|virtual_nodes)=' | LC_ALL=C sort | cksum)
     DATA=$DIR/data/${sum%% *}
     if [[ -n $FRESH ]]; then rm -rf -- "$DATA"; fi
@@ -238,7 +240,7 @@ launch() {
     if [[ -n $THREADS ]]; then options+=(--threads "$THREADS"); fi
     if [[ -n $DATA ]]; then
         options+=(--dir "$DATA/${IDS[$1]//\//_}")
-    elif ! is_configured dir && ! is_configured in_memory; then
+    elif ! is_configured dir; then
         variables+=(RINGKV_IN_MEMORY=yes)
     fi
     if ! is_configured http; then

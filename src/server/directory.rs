@@ -68,9 +68,10 @@ pub(super) fn restore(
             (Some((data, storage.disk().expect("it has a directory"))), storage.maxmemory)
         }
         None if settings.cold_bytes_max > 0 => {
-            return Err(
-                std::io::Error::other("`cold_bytes_max` needs a directory; leave out either it or `in_memory`").into()
-            );
+            return Err(std::io::Error::other(
+                "`cold_bytes_max` needs a directory; leave out either it or `in_memory`",
+            )
+            .into());
         }
         None => (None, settings.maxmemory),
     };

@@ -301,7 +301,10 @@ mod tests {
     fn arguments_outrank_the_file() {
         let options = options(&["--threads", "5", "--max-value-bytes", "2048"], Some(ONE_NODE)).unwrap();
         let defaults = ServerConfig { dir: Some("ringkv-data/a".into()), ..ServerConfig::default() };
-        assert_eq!(options.server, ServerConfig { worker_threads: 5, max_clients: 7, max_value_bytes: 2048, ..defaults });
+        assert_eq!(
+            options.server,
+            ServerConfig { worker_threads: 5, max_clients: 7, max_value_bytes: 2048, ..defaults }
+        );
     }
 
     #[test]
@@ -311,7 +314,7 @@ mod tests {
                     [[nodes]]\nid = 'b/..'\naddr = 'b:1'\ntls_port = 3\nhttp = 'b:81'";
         let ServeOptions { cluster, server, .. } = options(&["--node", "b/.."], Some(file)).unwrap();
         let disk = server.disk().unwrap();
-        assert_eq!((disk.dir, disk.appendonly, disk.appendfsync.name()), ("data/b%2F..".into(), true, "everysec"));
+        assert_eq!((disk.dir, disk.appendonly, disk.appendfsync.name()), ("data/b%2F..".into(), true, "always"));
         assert_eq!((server.tls_port, server.http.as_deref(), server.maxmemory), (Some(3), Some("b:81"), 1024));
         assert_eq!([0, 1].map(|node| cluster.tls_address(NodeNumber(node)).unwrap()), ["a:2", "b:3"]);
         let server = options(&["--node", "a", "--dir", "own", "--appendonly", "no"], Some(file)).unwrap().server;

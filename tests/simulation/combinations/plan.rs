@@ -1,6 +1,6 @@
 //! The settings of a seed's cluster, and the amounts of its data.
 
-use ringkv::config::{LoadedConfig, Setting, Source};
+use ringkv::config::{AppendFsync, LoadedConfig, Setting, Source};
 
 use super::features::{Feature, Features};
 use crate::support::cluster::Setup;
@@ -107,6 +107,7 @@ impl Plan {
             setup.config.hash_tags = rules.parse().unwrap();
         }
         let mut config = LoadedConfig { cluster: setup.config.clone(), ..LoadedConfig::default() };
+        config.server.appendfsync = AppendFsync::EverySec;
         let later = self.settings_at_run_time();
         for (key, value) in self.settings().into_iter().filter(|setting| !later.contains(setting)) {
             Setting::of_key(key).unwrap().set(&mut config, value.as_bytes(), Source::Command).unwrap();

@@ -76,7 +76,7 @@ pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
 
 fn draw_setup(maintenance: Maintenance, files: Files, rng: &mut SeededRng) -> Setup {
     let mut setup = Setup::new(rng.pick(&[3, 4, 5, 5]), (3, 2, rng.pick(&[1, 2])));
-    setup.disks = Some(if let Files::Log(appendfsync) = files { appendfsync } else { AppendFsync::default() });
+    setup.disks = Some(if let Files::Log(appendfsync) = files { appendfsync } else { AppendFsync::EverySec });
     setup.without_log = match files {
         Files::Log(_) => None,
         Files::Snapshots => Some(SaveRules(vec![SaveRule { seconds: 1, changes: 1 }])),

@@ -59,9 +59,9 @@ choice! {
     /// When the log is synchronised with the disk.
     AppendFsync {
         /// Once a second.
-        #[default]
         EverySec = "everysec",
         /// Before a write is acknowledged.
+        #[default]
         Always = "always",
         /// When the operating system chooses to.
         No = "no",

@@ -327,7 +327,11 @@ impl ClusterState {
                 changes: self.settings.tag_changes.unwrap_or(0),
                 former: self.former_tags.clone(),
             },
-            quorum: Quorum { replicas, write, read: read_quorum_for(replicas, write, read_quorum.or(config.read_quorum)) },
+            quorum: Quorum {
+                replicas,
+                write,
+                read: read_quorum_for(replicas, write, read_quorum.or(config.read_quorum)),
+            },
             numbers: self.members.iter().map(MemberState::number).collect(),
             members: Versioned::new(self.members.iter().map(member).collect()),
             places: places.into(),

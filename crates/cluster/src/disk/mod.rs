@@ -43,10 +43,14 @@ const ACCEPT_DAMAGE: &str = "accept-damage";
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process has locked the directory.
-    #[error("another process uses it; give each node its own with --dir, or keep the data only in memory with --in-memory")]
+    #[error(
+        "another process uses it; give each node its own with --dir, or keep the data only in memory with --in-memory"
+    )]
     Locked,
     /// The directory cannot be created, listed or locked.
-    #[error("{0}; name a directory that this user can create or write to with --dir, or keep the data only in memory with --in-memory")]
+    #[error(
+        "{0}; name a directory that this user can create or write to with --dir, or keep the data only in memory with --in-memory"
+    )]
     Io(#[from] io::Error),
     /// A file cannot be opened.
     #[error("cannot open {file}: {source}")]
