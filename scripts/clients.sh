@@ -42,7 +42,7 @@ start_cluster() {
     DIR=$TEMP/state
     mapfile -t PORTS < <(seq "$1" $(($1 + 2)))
     {
-        printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\nrequest_timeout_ms = 2000\n[server]\n'
+        printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nrequest_timeout_ms = 2000\n[server]\n'
         printf 'tls_%s_file = "%s"\n' cert "$TEMP/node.crt" key "$TEMP/node.key" ca_cert "$TEMP/ca.crt"
         for index in 0 1 2; do
             printf '[[nodes]]\nid = "node-%d"\naddr = "127.0.0.1:%d"\ntls_port = %d\n' $((index + 1)) $(($1 + index)) $(($1 + 3 + index))

@@ -17,12 +17,9 @@ WAY='' FAULT=''
 # start_cluster BASE_PORT: the Sentinel ports follow the data ports.
 start_cluster() {
     local index
-    {
-        printf '[cluster]\nread_quorum = 2\n'
-        for index in 0 1 2; do
-            printf '[[nodes]]\nid = "node-%d"\naddr = "127.0.0.1:%d"\nsentinel_port = %d\n' $((index + 1)) $(($1 + index)) $(($1 + 3 + index))
-        done
-    } >"$TEMP/cluster.toml"
+    for index in 0 1 2; do
+        printf '[[nodes]]\nid = "node-%d"\naddr = "127.0.0.1:%d"\nsentinel_port = %d\n' $((index + 1)) $(($1 + index)) $(($1 + 3 + index))
+    done >"$TEMP/cluster.toml"
     run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$TEMP/state" --threads 1
 }
 

@@ -36,7 +36,7 @@ parse_arguments() {
 
 # start NAME CLUSTER_LINES SERVER_LINES BASE_PORT: starts a cluster with these additional settings and its state in $TEMP/NAME.
 start() {
-    printf '[cluster]\n%s\n[server]\nworker_threads = 1\n%s\n%s\n' "$2" "$3" "$(node_tables "$4" 3)" >"$TEMP/$1.toml"
+    printf '[cluster]\nread_quorum = 1\n%s\n[server]\nworker_threads = 1\n%s\n%s\n' "$2" "$3" "$(node_tables "$4" 3)" >"$TEMP/$1.toml"
     run_interruptible "$ROOT/scripts/start_cluster.sh" --in-memory --config "$TEMP/$1.toml" --dir "$TEMP/$1"
 }
 

@@ -125,7 +125,7 @@ def check(program: str, directory: Path) -> None:
     """Tries all ways with one server."""
     print(f"{Path(program).name} {redis_version(program)}", flush=True)
     command, file = [program, "--dir", str(directory), "--save", "", "--repl-diskless-sync-delay", "0"], directory / "dump.rdb"
-    with server(*command) as source, server(RINGKV, "--log", "error") as node:
+    with server(*command) as source, server(RINGKV, "--in-memory", "--log", "error") as node:
         target, origin = ["--addr", f"{HOST}:{node}"], ["--from", f"redis://{HOST}:{source}"]
         write(source, "before")
         check_foreign_type(source, node, [RINGKV, "import", *origin, *target])

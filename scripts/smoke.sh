@@ -251,8 +251,7 @@ check_kill() {
 # ---- the run ----
 
 check_three() {
-    # This setting needs the directory that start_cluster.sh gives each node.
-    RINGKV_APPENDFSYNC=everysec start_cluster 3
+    start_cluster 3
     check_refusals
     check_all_node_pairs
     check_deleting

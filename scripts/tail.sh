@@ -50,7 +50,7 @@ parse_arguments() {
 
 # config BASE_PORT COUNT: prints the configuration of COUNT nodes with consecutive ports from BASE_PORT on.
 config() {
-    printf '[cluster]\n[server]\nworker_threads = 1\nhint_bytes_max = %d\n' "$HINT_BYTES_MAX"
+    printf '[cluster]\nread_quorum = 1\n[server]\nworker_threads = 1\nhint_bytes_max = %d\n' "$HINT_BYTES_MAX"
     node_tables "$1" "$2"
 }
 

@@ -62,11 +62,11 @@ build_previous() {
     exec 6>&-
 }
 
-# start_previous DIR READ_QUORUM SERVER_SETTINGS BASE_PORT: starts a cluster of the previous release. The long request timeout keeps
-# nodes from being considered dead when a busy machine does not run them for a second.
+# start_previous DIR READ_QUORUM SERVER_SETTINGS BASE_PORT: starts a cluster of the previous release, which chooses no R if READ_QUORUM
+# is empty. The long request timeout keeps nodes from being considered dead when a busy machine does not run them for a second.
 start_previous() {
-    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = %d\nrequest_timeout_ms = %d\nsecret = "upgrade"\n%s\n' \
-        "$2" "$REQUEST_TIMEOUT_MS" "$(node_tables "$4" "$NODES")" >"$1.toml"
+    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\n%s\nrequest_timeout_ms = %d\nsecret = "upgrade"\n%s\n' \
+        "${2:+read_quorum = $2}" "$REQUEST_TIMEOUT_MS" "$(node_tables "$4" "$NODES")" >"$1.toml"
     printf '[server]\n%s\n' "$3" >>"$1.toml"
     run_interruptible env RINGKV_BIN="$PREVIOUS_BIN" "$ROOT/scripts/start_cluster.sh" --config "$1.toml" --dir "$1"
 }
@@ -86,7 +86,7 @@ upgrade() {
 upgrade_under_bullmq() {
     local dir=$TEMP/bullmq
     require_node_packages "$ROOT/scripts/bullmq"
-    start_on_free_ports "$NODES" start_previous "$dir" 1 ''
+    start_on_free_ports "$NODES" start_previous "$dir" '' ''
     say "upgrading a cluster under BullMQ"
     run_interruptible timeout "$UPGRADE_SECONDS_MAX" node "$ROOT/target/bullmq/faults.mjs" "$ROOT/scripts/start_cluster.sh" "$dir" \
         replace "$BIN" "$PREVIOUS_BIN" || die "the upgrade under BullMQ failed, see above"

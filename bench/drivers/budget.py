@@ -377,6 +377,7 @@ write_quorum = {copies // 2 + 1}
 request_timeout_ms = {REQUEST_TIMEOUT_MS if copies == len(ports) else SHORT_REQUEST_TIMEOUT_MS}
 [server]
 worker_threads = 1
+in_memory = true
 anti_entropy_interval_ms = {ANTI_ENTROPY_MS}
 """
     nodes = [f'[[nodes]]\nid = "node-{i + 1}"\naddr = "{HOST}:{port}"\n' for i, port in enumerate(ports)]

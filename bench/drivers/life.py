@@ -38,7 +38,7 @@ class Cluster:
         """Starts the next node, and waits until it listens."""
         name, port = f"node-{len(self.processes) + 1}", self.port + len(self.processes)
         with (self.directory / f"{name}.log").open("wb") as log:
-            command = [os.environ["RINGKV_BIN"], *arguments, "--node", name, "--threads", "1"]
+            command = [os.environ["RINGKV_BIN"], *arguments, "--node", name, "--in-memory", "--threads", "1"]
             self.processes.append(self.stack.enter_context(child(command, stderr=log)))
         wait_for(lambda: bool(info(port, "server")), f"{name} does not start")
 

@@ -137,7 +137,7 @@ def section(rows: list[Row]) -> str:
     return f"""
 ## What the clients of the other nodes notice
 
-* Default settings (N=3 W=2 R=1) with disks, and a round trip of {ROUND_TRIP_US / 1000:g} ms between the nodes.
+* N=3 W=2 R=1, disks with `appendfsync everysec`, and a round trip of {ROUND_TRIP_US / 1000:g} ms between the nodes.
 * Each node in turn is killed (SIGKILL), hangs (SIGSTOP) or is stopped in order (SIGTERM), and returns after {FAULT_SECONDS} s.
 * Every other node has {CLIENTS_PER_REQUEST} clients for each of INCR, a transaction of two keys, a script with a computed key, SET and GET.
   All nodes use the same keys. A client pauses for {PAUSE_SECONDS * 1000:g} ms after each reply.

@@ -134,7 +134,8 @@ def compared(title: str, ours: Figure, other: str, theirs: Figure) -> list[str]:
 
 def search_rows(arguments: argparse.Namespace, stored: Vectors, queries: Vectors) -> list[list[str]]:
     """Searches for the nearest vectors, and the restart."""
-    ours_command = [os.environ["RINGKV_BIN"], "--threads", "1", "--dir", tempfile.mkdtemp(dir=arguments.directory)]
+    ours_command = [os.environ["RINGKV_BIN"], "--threads", "1", "--appendfsync", "everysec"]
+    ours_command += ["--dir", tempfile.mkdtemp(dir=arguments.directory)]
     their_command = [arguments.redis, "--bind", HOST, "--save", "", "--dir", tempfile.mkdtemp(dir=arguments.directory)]
     graph, flat = hnswlib.Index("ip", DIMENSIONS), faiss.IndexFlatIP(DIMENSIONS)
     graph.init_index(len(stored), M=16, ef_construction=200)

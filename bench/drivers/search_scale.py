@@ -142,7 +142,7 @@ def tenant_rows(client: Client) -> list[list[str]]:
 def tenant_restart_row(directory: Path) -> list[str]:
     seconds = []
     for prefixes in [f"t{tenant}:" for tenant in range(INDEXES)], ["t"]:
-        command = [os.environ["RINGKV_BIN"], "--threads", "1", "--dir", tempfile.mkdtemp(dir=directory)]
+        command = [os.environ["RINGKV_BIN"], "--threads", "1", "--appendfsync", "everysec", "--dir", tempfile.mkdtemp(dir=directory)]
         with started(command, ["PING"]) as client:
             client.send([("FT.CREATE", prefix, "PREFIX", 1, prefix, "SCHEMA", "t", "TEXT") for prefix in prefixes])
             client.send([("HSET", f"t{row % INDEXES}:{row}", "t", f"name{row}") for row in range(DOCUMENTS)])
@@ -183,7 +183,7 @@ def range_row(client: Client, stored: Vectors) -> list[str]:
 def million_rows(directory: Path) -> list[list[str]]:
     vectors = generated(10 * DOCUMENTS + QUERIES, MILLION_DIMENSIONS)
     stored, queries = vectors[:-QUERIES], vectors[-QUERIES:]
-    command = [os.environ["RINGKV_BIN"], "--threads", "1", "--dir", tempfile.mkdtemp(dir=directory)]
+    command = [os.environ["RINGKV_BIN"], "--threads", "1", "--appendfsync", "everysec", "--dir", tempfile.mkdtemp(dir=directory)]
     with started(command, ["PING"]) as client:
         client.create("HNSW", MILLION_DIMENSIONS)
         client.send(documents(stored))

@@ -124,7 +124,7 @@ const queues = [new Jobs(), new Jobs()]
 const checks = await Promise.all([startBullMq(queues[0]), startLists(queues[1])])
 await completeSomeJobs(3)
 for (const number of [4, 5]) {
-  const args = ['join', '--seed', `127.0.0.1:${ports[0]}`, '--node', `node-${number}`, '--port', ports[number - 1], '--log', 'error']
+  const args = ['join', '--seed', `127.0.0.1:${ports[0]}`, '--node', `node-${number}`, '--port', ports[number - 1], '--in-memory', '--log', 'error']
   joined.push(spawn(ringkv, args, { stdio: ['ignore', 'inherit', 'inherit'] }))
 }
 await completeSomeJobs(5)

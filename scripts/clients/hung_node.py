@@ -162,7 +162,7 @@ class Cluster:
         config = state / f"cluster-{self.port}.toml"
         password = f'requirepass = "{PASSWORD}"\n' if is_protected else ""
         nodes = "".join(f'[[nodes]]\nid = "{host}"\naddr = "{host}:{self.port}"\n' for host in HOSTS)
-        config.write_text(f"[cluster]\nread_quorum = 2\n[server]\nsentinel_port = {self.sentinel_port}\n{password}{nodes}")
+        config.write_text(f"[server]\nin_memory = true\nsentinel_port = {self.sentinel_port}\n{password}{nodes}")
         self._ringkv = [binary, "--config", str(config)]
         self.nodes = [start(stack, [*self._ringkv, "--node", host, "--threads", "1"], state / "nodes.log") for host in HOSTS]
 

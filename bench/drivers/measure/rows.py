@@ -225,7 +225,7 @@ GROUPS = [
     ),
     Group(
         "As installed",
-        "What `start_cluster.sh --nodes 3` and a file without `[server]` give: the system places all processes and the load on any "
+        "Threads as a file without `worker_threads` gives them: the system places all processes and the load on any "
         "core, and each node has the default number of worker threads. Peer: redis-server, placed alike; or, where the load says so, "
         "the same cluster with one worker thread per node.",
         as_installed(),

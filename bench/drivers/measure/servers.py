@@ -40,7 +40,7 @@ class Ringkv:
     round_trip_us: int = 0
     # Whether it has a directory and `appendfsync always`, instead of no disk.
     is_synced: bool = False
-    # Whether it has a directory with the default settings, instead of no disk.
+    # Whether it has a directory and `appendfsync everysec`, instead of no disk.
     has_disk: bool = False
 
     def text(self) -> str:
@@ -59,6 +59,10 @@ class Ringkv:
         ]
         if self.is_synced:
             lines += ["[server]", f'dir = "{directory}/data"', 'appendfsync = "always"']
+        elif self.has_disk:
+            lines += ["[server]", 'appendfsync = "everysec"']
+        else:
+            lines += ["[server]", "in_memory = true"]
         for number in range(self.nodes):
             lines += ["[[nodes]]", f'id = "node-{number + 1}"', f'addr = "{HOST}:{base_port + number}"']
             if self.round_trip_us:
@@ -182,7 +186,6 @@ class Servers:
                 self.processes[kind] = [self.launch_proxy(kind.round_trip_us, range(base, base + kind.nodes), directory)]
             variables = [f"{name}={value}" for name, value in self.environment.items()]
             command = [*self.pinned(kind), "env", *variables, SCRIPTS / "start_cluster.sh", "--config", config, "--dir", directory]
-            command += [] if kind.is_synced or kind.has_disk else ["--in-memory"]
             threads = kind.threads if kind.is_unpinned else self.threads
             command += ["--threads", str(threads)] if threads else []
             with open(directory / "start.log", "wb") as log, child(command, stdout=log, stderr=log) as starter:

@@ -18,6 +18,8 @@ from trouble.plan import PATIENCE_SECONDS, Failure, Plan, until
 
 COPIES = 3
 SHOWN_LOG_LINES = 15
+# With R = 1 a read shows what one replica has, and with "everysec" the figures do not depend on the disk.
+SETTINGS = '[cluster]\nread_quorum = 1\n[server]\nappendfsync = "everysec"\n'
 
 
 class Cluster:
@@ -54,7 +56,7 @@ class Cluster:
             f'[[nodes]]\nid = "node-{node}"\naddr = "{HOST}:{self.port(node)}"\nannounce = "{HOST}:{self.peer_port(node)}"\n'
             for node in range(self.plan.nodes)
         ]
-        (self.directory / "cluster.toml").write_text("".join(tables))
+        (self.directory / "cluster.toml").write_text(SETTINGS + "".join(tables))
         for node in range(self.plan.nodes):
             self.start(node)
         until(self.is_ready, "the cluster is not ready")
