@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use ringkv_base::config::{ClusterConfig, LoadedConfig, Setting};
+use ringkv_base::config::{AppendFsync, ClusterConfig, Consistency, LoadedConfig, Setting};
 
 use crate::harness::{Requirement, require, ringkv_command};
 
@@ -38,10 +38,17 @@ fn checked_config(settings: &BTreeMap<&str, String>) -> LoadedConfig {
 }
 
 #[test]
+fn the_nodes_have_strict_reads_and_sync_each_write() {
+    require!(Helm);
+    let LoadedConfig { cluster, server } = checked_config(&[("timeout", "0".to_owned())].into());
+    assert_eq!((cluster.consistency(), server.appendfsync), (Consistency::Linearizable, AppendFsync::Always));
+}
+
+#[test]
 fn each_setting_keeps_its_value_with_and_without_quotes() {
     require!(Helm);
     let defaults = LoadedConfig::default();
-    let is_set_by_chart = |key: &str| key.starts_with("tls_") || key.starts_with("sentinel_");
+    let is_set_by_chart = |key: &str| key == "in_memory" || key.starts_with("tls_") || key.starts_with("sentinel_");
     let settings: Vec<&Setting> = Setting::all()
         .filter(|setting| setting.is_of_node() && !is_set_by_chart(setting.key) && !setting.show(&defaults).is_empty())
         .collect();

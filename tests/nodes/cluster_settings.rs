@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use ringkv_base::config::ClusterConfig;
 use tempfile::TempDir;
 
 use crate::harness::members::{run, spawn, wait_until_stable};

@@ -16,6 +16,7 @@ mod chart;
 mod clients;
 mod cluster_settings;
 mod conformance;
+mod defaults;
 mod examples;
 mod functions;
 mod hash_tags;

@@ -7,7 +7,7 @@
 {{- range $key, $_ := .Values.settings -}}
 {{- if has $key $agreed -}}
 {{- fail (printf "settings.%s: the members have to agree on it, so change it with `kubectl exec %s-0 -- ringkv set %s=VALUE`" $key $name $key) -}}
-{{- else if regexMatch "^(name|secret|requirepass|dir|http|tls_.*|sentinel_.*)$" $key -}}
+{{- else if regexMatch "^(name|secret|requirepass|dir|in_memory|http|tls_.*|sentinel_.*)$" $key -}}
 {{- fail (printf "settings.%s: the chart sets it; see the values auth, tls, sentinel and persistence" $key) -}}
 {{- end -}}
 {{- end -}}
