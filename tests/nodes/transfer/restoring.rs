@@ -213,7 +213,7 @@ fn a_user_needs_just_the_permissions_that_the_backup_calls_for() {
 }
 
 #[test]
-fn a_function_that_another_library_of_the_cluster_has_stops_a_restore_at_its_beginning() {
+fn a_library_that_only_the_cluster_has_stops_a_restore_at_its_beginning() {
     let (source, target) = (Site::start(1, ""), Site::start(1, ""));
     for (site, name) in [(&source, "jobs"), (&target, "other")] {
         let reply = RawClient::connect(site.port()).ask(&["FUNCTION", "LOAD", &LIBRARY.replace("jobs", name)]);
@@ -222,6 +222,27 @@ fn a_function_that_another_library_of_the_cluster_has_stops_a_restore_at_its_beg
     ask(source.port(), "SET a 1");
     target.tool(&source.back_up()).expect(1, "the cluster's library other");
     assert_eq!(target.cluster.node(0).info("restore_state"), None);
+}
+
+#[test]
+fn no_client_sees_or_changes_a_part_of_the_backup() {
+    let (source, target) = (Site::start(1, ""), Site::start(3, ""));
+    source.fill("a:", 1000);
+    ask(source.port(), "SET invoice 1000");
+    let restore = source.back_up();
+    // This limit holds the restore up half way.
+    ask(target.port(), "CLUSTER SET maxmemory 300kb");
+    let mut tool = target.tool(&format!("{restore} --anyway"));
+    tool.wait_for("OOM");
+    for port in &target.cluster.ports {
+        for words in [&["READY"][..], &["INCR", "invoice"]] {
+            let reply = RawClient::connect(*port).ask(words);
+            assert!(matches!(&reply, Reply::Error(text) if text.starts_with("LOADING")), "{words:?}: {reply:?}");
+        }
+    }
+    ask(target.port(), "CLUSTER SET maxmemory 0");
+    tool.expect(0, "with 1001 keys");
+    assert_eq!(ask(target.port(), "INCR invoice"), Reply::Integer(1001));
 }
 
 #[test]

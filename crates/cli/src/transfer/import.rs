@@ -58,7 +58,7 @@ fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u
 
 /// Writes the keys behind the `skipped` ones, and returns when they are on the disks. A failure comes with the number of the first
 /// keys that are.
-pub(super) fn load_durably(
+fn load_durably(
     files: &Files<'_>,
     loader: &mut Loader,
     durability: &mut Durability,

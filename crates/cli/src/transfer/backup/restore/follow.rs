@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::arguments::{Filling, IfUsed};
-use super::check::{Check, Way};
+use super::check::Check;
 use super::points::{Backups, END_OF_TIME, Point};
 use super::position::Position;
 use super::route::{Rejections, Route};
@@ -109,7 +109,7 @@ impl Follower<'_> {
         let Ok(Some(route)) = self.next_route(&position, true) else {
             return Ok(None);
         };
-        let checked = self.check.run(cluster, &route, &position, Way::Locked);
+        let checked = self.check.run(cluster, &route, &position);
         checked.map(|()| Some(route)).map_err(|failure| with_advice(failure, "The cluster was not made a standby."))
     }
 
@@ -123,7 +123,7 @@ impl Follower<'_> {
             self.next = route.map(|route| Fetched { route, until: began + began.elapsed() * REFUSAL_FACTOR });
         }
         if let Some(Fetched { route, .. }) = &self.next {
-            self.check.run(cluster, route, position, Way::Locked)?;
+            self.check.run(cluster, route, position)?;
         }
         Ok(self.next.take().map(|next| next.route))
     }

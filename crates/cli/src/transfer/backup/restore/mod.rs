@@ -1,7 +1,7 @@
 //! `ringkv restore`: fills a cluster from a backup. The cluster notes that, so the command may be repeated.
 //!
-//! A whole backup is added to an empty cluster as an import would add it. All else locks the cluster.
-//! Either way, `check/` first finds out whether the cluster can take the backup. `--match` takes neither way, but that of `partial/`.
+//! `check/` first finds out whether the cluster can take the backup. Then the cluster is locked, so that no client sees or changes
+//! a part of it. `--match` takes another way, that of `partial/`.
 
 mod arguments;
 mod changes;
@@ -32,25 +32,23 @@ use super::store::Store;
 use super::{file, info_field, report, state};
 use crate::transfer::capture::Capture;
 use crate::transfer::client::{Client, Target};
-use crate::transfer::durability::Durability;
 use crate::transfer::eviction::EvictionCounts;
-use crate::transfer::files::Files;
-use crate::transfer::loader::{self, Loader};
 use crate::transfer::progress::Warnings;
 use crate::transfer::summary::keys;
-use crate::transfer::{failure, import, reason_of, scan, with_advice};
+use crate::transfer::{failure, reason_of, scan, with_advice};
 use crate::{Failure, print};
 use arguments::{Choice, Filling, IfUsed, Mode, PutBack};
-use check::{Check, Way};
+use check::Check;
 use members::wait_for_members;
 use pattern::Pattern;
 use points::Backups;
 use position::Position;
 use route::{Rejections, Route};
-use settings::Settings;
 use standby::Standby;
 
 const REPEAT: &str = "To continue, repeat the command.";
+const HAS_KEYS: &str = "the cluster has keys, so nothing is restored; to replace them, add --flush-target, to put only some back, \
+                        add --match, and to add to them, use `ringkv import`";
 const UNCHANGED: &str = "Nothing was deleted or restored.";
 
 /// What the cluster has noted.
@@ -62,22 +60,21 @@ enum Noted<'a> {
     Done,
 }
 
+/// What a restore does with a cluster that serves, if it may not delete keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Step<'a> {
-    /// The backup with this name, or else the newest.
-    Restore(Option<&'a str>),
+enum Step {
+    Restore,
     /// There is nothing to do, and the cluster may serve.
     Skip,
     Refuse,
 }
 
-fn next_step<'a>(noted: Noted<'a>, has_keys: bool, name: Option<&'a str>, if_new: bool) -> Step<'a> {
+fn next_step(noted: Noted<'_>, has_keys: bool, if_new: bool) -> Step {
     match noted {
-        Noted::Running(begun) if has_keys && name.is_none_or(|name| name == begun) => Step::Restore(Some(begun)),
         Noted::Running(_) if has_keys => Step::Refuse,
         _ if if_new && (has_keys || noted == Noted::Done) => Step::Skip,
         _ if has_keys => Step::Refuse,
-        _ => Step::Restore(name),
+        _ => Step::Restore,
     }
 }
 
@@ -164,18 +161,16 @@ fn fill(target: &Target, store: &Store, choice: &Choice, filling: Filling) -> Re
     }
     let has_keys = count_keys(&mut cluster)? > 0;
     let noted = earlier.noted();
-    match (next_step(noted, has_keys, name, filling.if_used == IfUsed::Skip), noted) {
-        (Step::Restore(name), _) => restore.run(&mut cluster, name, false).map(drop),
+    match (next_step(noted, has_keys, filling.if_used == IfUsed::Skip), noted) {
+        (Step::Restore, _) => restore.run(&mut cluster, name, false).map(drop),
         (Step::Skip, _) => {
             report(&mut cluster, &[b"RESTORED"])?;
             print("Nothing is restored, since the cluster has keys or was restored before\n")
         }
         (Step::Refuse, Noted::Running(begun)) => Err(failure(format!(
-            "the cluster has a part of {begun}; go on with that backup, or begin again with empty nodes"
+            "the cluster serves with a part of {begun}; to begin again and delete all its keys, add --flush-target"
         ))),
-        (Step::Refuse, _) => Err(failure(
-            "the cluster has keys, so nothing is restored; to replace them, add --flush-target, to put only some back, add --match, and to add to them, use `ringkv import`",
-        )),
+        (Step::Refuse, _) => Err(failure(HAS_KEYS)),
     }
 }
 
@@ -275,15 +270,19 @@ impl Restore<'_> {
         let position = if is_locked { Position::of(cluster)? } else { Position::default() };
         let route = self.route(name, &position)?;
         let backup = route.backup.clone();
-        let needs_lock = is_locked || self.filling.if_used == IfUsed::Flush || !route.increments.is_empty();
-        let way = if needs_lock { Way::Locked } else { Way::Import };
+        let may_delete = is_locked || self.filling.if_used == IfUsed::Flush;
+        if !may_delete {
+            check::require_none_is_lost(cluster, &route).map_err(|failure| with_advice(failure, UNCHANGED))?;
+        }
         let mut check = Check::new(self.target, self.filling, &self.warnings)?;
-        check.run(cluster, &route, &position, way).map_err(|failure| with_advice(failure, UNCHANGED))?;
+        check.run(cluster, &route, &position).map_err(|failure| with_advice(failure, UNCHANGED))?;
         let evictions = EvictionCounts::of(self.target)?;
-        let has_evicted = match way {
-            Way::Locked => self.replace(name, (route, &position), &mut check)?,
-            Way::Import => self.import(cluster, &route).map(|()| false)?,
-        };
+        let mut standby = Standby::lock(self.target, Some(&route.backup), self.filling.with_setup)?;
+        // Clients may have written while the backup was being checked.
+        if !may_delete && count_keys(standby.parts().0)? > 0 {
+            return standby.unlock().and(Err(failure(HAS_KEYS)));
+        }
+        let has_evicted = self.replace(standby, name, (route, &position), &mut check)?;
         if self.filling.with_setup {
             print(&state::left_out())?;
         }
@@ -300,11 +299,11 @@ impl Restore<'_> {
     /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has loaded a base.
     fn replace(
         &self,
+        mut standby: Standby,
         name: Option<&str>,
         (mut route, position): (Route, &Position),
         check: &mut Check<'_>,
     ) -> Result<bool, Failure> {
-        let mut standby = Standby::lock(self.target, Some(&route.backup), self.filling.with_setup)?;
         if route.base.is_none() {
             // A follower has gone on until now.
             if standby.position != *position {
@@ -312,7 +311,7 @@ impl Restore<'_> {
             }
             // Only the holder of the lock can ask what the keys take that the route replaces.
             let (cluster, position) = standby.parts();
-            check.run(cluster, &route, position, Way::Locked).map_err(|failure| with_advice(failure, UNCHANGED))?;
+            check.run(cluster, &route, position).map_err(|failure| with_advice(failure, UNCHANGED))?;
         }
         print(&format!("Restoring the moment {} of {}\n", show_time(route.time()), route.backup))?;
         standby.apply(&route, &self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
@@ -326,32 +325,6 @@ impl Restore<'_> {
         let routes = Routes { store: self.store, with_setup: self.filling.with_setup, warnings: &self.warnings };
         routes.find(name, self.at, position)
     }
-
-    fn import(&self, cluster: &mut Client, route: &Route) -> Result<(), Failure> {
-        let (base, definitions) =
-            route.base.as_ref().zip(route.definitions.as_ref()).expect("the cluster has no position");
-        print(&format!("Restoring {}\n", route.backup))?;
-        let mut durability = Durability::watch(self.target)?;
-        report(cluster, &[b"RESTORING", route.backup.to_string().as_bytes()])?;
-        let mut due_settings = Settings::new();
-        if self.filling.with_setup {
-            let (setup, own) = (definitions.setup.as_ref(), settings::own_of(cluster)?);
-            due_settings = settings::apply(cluster, setup, own.as_ref(), &self.warnings)?;
-            if let Some(wanted) = setup.and_then(|setup| setup.hash_tags.as_ref()) {
-                rules::apply((self.target, cluster), wanted, &mut None, &self.warnings)?;
-            }
-        }
-        let files = Files::find(&base.path, &self.warnings)?;
-        let mut loader = Loader::new(self.target.connect()?, loader::Mode::Keep, false)?;
-        // Nodes take a moment to move values to their disks.
-        loader.cluster.waits_for_memory = true;
-        import::load_durably(&files, &mut loader, &mut durability, (0, base.keys))
-            .map_err(|(failure, _)| with_advice(failure, REPEAT))?;
-        settings::finish(cluster, &due_settings, &self.warnings)?;
-        // A repetition would only evict other keys.
-        report(cluster, &[b"RESTORED"])?;
-        print(&loader.report())
-    }
 }
 
 #[cfg(test)]
@@ -359,19 +332,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_empty_cluster_or_an_interrupted_restore_is_filled() {
-        for (noted, has_keys, name, if_new, step) in [
-            (Noted::Nothing, false, None, true, Step::Restore(None)),
-            (Noted::Nothing, true, None, true, Step::Skip),
-            (Noted::Nothing, true, Some("a"), false, Step::Refuse),
-            (Noted::Done, false, None, true, Step::Skip),
-            (Noted::Done, false, Some("a"), false, Step::Restore(Some("a"))),
-            (Noted::Done, true, None, false, Step::Refuse),
-            (Noted::Running("a"), true, None, true, Step::Restore(Some("a"))),
-            (Noted::Running("a"), true, Some("b"), true, Step::Refuse),
-            (Noted::Running("a"), false, Some("b"), true, Step::Restore(Some("b"))),
+    fn only_an_empty_cluster_is_filled() {
+        for (noted, has_keys, if_new, step) in [
+            (Noted::Nothing, false, true, Step::Restore),
+            (Noted::Nothing, true, true, Step::Skip),
+            (Noted::Nothing, true, false, Step::Refuse),
+            (Noted::Done, false, true, Step::Skip),
+            (Noted::Done, false, false, Step::Restore),
+            (Noted::Done, true, false, Step::Refuse),
+            (Noted::Running("a"), true, true, Step::Refuse),
+            (Noted::Running("a"), false, true, Step::Restore),
         ] {
-            assert_eq!(next_step(noted, has_keys, name, if_new), step, "{noted:?} {has_keys} {name:?} {if_new}");
+            assert_eq!(next_step(noted, has_keys, if_new), step, "{noted:?} {has_keys} {if_new}");
         }
     }
 }

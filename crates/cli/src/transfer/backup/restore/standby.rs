@@ -225,6 +225,11 @@ impl Standby {
         if self.with_setup {
             settings::finish(&mut self.loader.cluster, &self.position.due_settings, warnings)?;
         }
+        self.unlock()
+    }
+
+    /// Lets the cluster serve as it is.
+    pub(super) fn unlock(mut self) -> Result<(), Failure> {
         report(&mut self.loader.cluster, &[b"RESTORED"])
     }
 }

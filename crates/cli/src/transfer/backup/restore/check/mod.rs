@@ -22,7 +22,7 @@ use crate::transfer::failure;
 use crate::transfer::loader::Limits;
 use crate::transfer::nodes::NodeInfo;
 use crate::transfer::progress::Warnings;
-pub(super) use definitions::Way;
+pub(super) use definitions::require_none_is_lost;
 use ringkv_base::config::{LoadedConfig, Setting, Source};
 use ringkv_command::use_encodings;
 
@@ -47,13 +47,7 @@ impl<'a> Check<'a> {
     }
 
     /// Fails with the reason if the cluster cannot take `route` from its `position`.
-    pub(super) fn run(
-        &mut self,
-        cluster: &mut Client,
-        route: &Route,
-        position: &Position,
-        way: Way,
-    ) -> Result<(), Failure> {
+    pub(super) fn run(&mut self, cluster: &mut Client, route: &Route, position: &Position) -> Result<(), Failure> {
         let mut permissions = self.permissions.take().map_or_else(|| KeyPermissions::of(cluster), Ok)?;
         let nodes = NodeInfo::of_all(&self.target)?;
         let planned = match self.setup_of(route) {
@@ -64,7 +58,7 @@ impl<'a> Check<'a> {
         // The files are decoded as the nodes are going to keep their values.
         use_encodings(config.server.clone());
         let limits = limits_with(cluster, &config, &planned)?;
-        definitions::check(cluster, route, way, (&permissions, limits))?;
+        definitions::check(cluster, route, (&permissions, limits))?;
         let cold_bytes_max = planned.contains_key("cold_bytes_max").then_some(config.server.cold_bytes_max);
         let forecast = self.empty_forecast(cluster, (route, position), &nodes, cold_bytes_max)?;
         let adds_databases = planned.contains_key("databases");

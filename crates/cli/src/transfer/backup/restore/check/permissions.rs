@@ -17,7 +17,6 @@ pub(super) type Probe = (&'static str, &'static [&'static [u8]]);
 pub(super) const CLUSTER_SET: Probe = ("cluster|set", &[b"CLUSTER", b"SET", b"", b""]);
 pub(super) const CONFIG_SET: Probe = ("config|set", &[b"CONFIG", b"SET", b"", b""]);
 pub(super) const SELECT: Probe = ("select", &[b"SELECT", b""]);
-pub(super) const FUNCTION_LOAD: Probe = ("function|load", &[b"FUNCTION", b"LOAD", b"", b""]);
 pub(super) const FUNCTION_RESTORE: Probe = ("function|restore", &[b"FUNCTION", b"RESTORE", b"", b""]);
 pub(super) const FT_CREATE: Probe = ("ft.create", &[b"FT.CREATE", b"", b"", b"", b""]);
 pub(super) const FT_DROPINDEX: Probe = ("ft.dropindex", &[b"FT.DROPINDEX", b""]);
