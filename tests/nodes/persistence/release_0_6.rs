@@ -58,6 +58,9 @@ fn a_backup_and_a_continuous_backup_are_restored_whole() {
         restore.args(["restore", "--addr", &format!("127.0.0.1:{}", cluster.ports[0]), "--from"]);
         let restored = restore.arg(sample_path(sample)).output().unwrap();
         assert!(restored.status.success(), "{restored:?}");
+        // The backups have "everysec", which was the default of their release.
+        let shown = cluster.node(0).client().ask(&["CONFIG", "GET", "appendfsync"]);
+        assert_eq!(shown, Reply::Array(["appendfsync", "always"].map(Reply::bulk).into()));
         assert_filled(&cluster);
     }
 }

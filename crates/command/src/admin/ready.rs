@@ -113,7 +113,7 @@ mod tests {
         let mut bench = TestBench::three_nodes();
         let replica = &bench.server.replica;
         replica.syncing.iter().collect::<Vec<_>>().into_iter().for_each(|slot| replica.syncing.set_in_sync(slot));
-        let expected = "-NOQUORUM node-1 can count on 0 of 2 other nodes, too few for 100 % of the keys (W=2, R=1)\r\n";
+        let expected = "-NOQUORUM node-1 can count on 0 of 2 other nodes, too few for 100 % of the keys (W=2, R=2)\r\n";
         assert_eq!(bench.ask("READY"), expected);
         bench.peers.set(NodeNumber(2), true);
         assert_eq!(bench.ask("READY"), "+READY\r\n");

@@ -31,7 +31,7 @@ const PARTS: &[Part] = &[
     part("users", Fate::Restored, &[]),
     part("rules for hash tags", Fate::Restored, &[]),
     part("all other settings", Fate::Restored, &[]),
-    part("the memory and the log", Fate::Compared, &["maxmemory", "appendonly"]),
+    part("the memory and the log", Fate::Compared, &["maxmemory", "appendonly", "appendfsync"]),
     part(
         "who may connect",
         Fate::Compared,
@@ -72,6 +72,7 @@ const PARTS: &[Part] = &[
         Fate::LeftOut,
         &[
             "dir",
+            "in_memory",
             "unixsocket",
             "unixsocketperm",
             "http",

@@ -277,7 +277,7 @@ mod tests {
         let mut bench = TestBench::three_nodes();
         let shown =
             |read, write| format!("*6\r\n$4\r\nread\r\n:{read}\r\n$5\r\nwrite\r\n:{write}\r\n$8\r\nreplicas\r\n:3\r\n");
-        assert_eq!(bench.ask("QUORUM"), shown(1, 2));
+        assert_eq!(bench.ask("QUORUM"), shown(2, 2));
         assert_eq!(bench.ask("QUORUM READ 3"), "+OK\r\n");
         assert_eq!(bench.ask("quorum write 1 read 2"), "+OK\r\n");
         assert_eq!(bench.ask("QUORUM"), shown(2, 1));
@@ -295,6 +295,6 @@ mod tests {
         }
         assert_eq!(bench.ask("QUORUM"), shown(2, 1), "what is refused changes nothing");
         bench.ask("RESET");
-        assert_eq!(bench.ask("QUORUM"), shown(1, 2));
+        assert_eq!(bench.ask("QUORUM"), shown(2, 2));
     }
 }
