@@ -24,6 +24,7 @@ pub(crate) struct Layout {
     pub(crate) nodes: usize,
     pub(crate) replication_factor: usize,
     pub(crate) write_quorum: usize,
+    /// With 0, the nodes have their default.
     pub(crate) read_quorum: usize,
     pub(crate) request_timeout_ms: u64,
     /// More lines for `[cluster]`.
@@ -46,12 +47,11 @@ impl Layout {
     /// `nodes` nodes, with the defaults of a small cluster.
     pub(crate) fn of(nodes: usize) -> Self {
         let replication_factor = nodes.min(3);
-        let write_quorum = replication_factor / 2 + 1;
         Self {
             nodes,
             replication_factor,
-            write_quorum,
-            read_quorum: replication_factor - write_quorum + 1,
+            write_quorum: replication_factor / 2 + 1,
+            read_quorum: 0,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             settings: String::new(),
             server: String::new(),
@@ -80,9 +80,10 @@ impl Layout {
     /// The same for a node that reaches the nodes at the ports `reached`.
     fn text_with_proxies(&self, ports: &[u16], reached: &[u16]) -> String {
         let Self { replication_factor, write_quorum, read_quorum, request_timeout_ms, settings, server, .. } = self;
+        let read_quorum = if *read_quorum > 0 { format!("read_quorum = {read_quorum}") } else { String::new() };
         let in_memory = !server.lines().any(|line| line.trim_start().starts_with("dir"));
         let mut text = format!(
-            "[cluster]\nreplication_factor = {replication_factor}\nwrite_quorum = {write_quorum}\nread_quorum = {read_quorum}\n\
+            "[cluster]\nreplication_factor = {replication_factor}\nwrite_quorum = {write_quorum}\n{read_quorum}\n\
              request_timeout_ms = {request_timeout_ms}\n{settings}\n[server]\nworker_threads = 2\nin_memory = {in_memory}\n{server}\n"
         );
         if !self.hash_tags.is_empty() {

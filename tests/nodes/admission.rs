@@ -131,7 +131,7 @@ fn a_password_set_at_run_time_is_required_of_new_connections() {
 
 /// Two nodes that listen on all interfaces and reach each other at `address`.
 fn exposed(address: IpAddr, cluster: &str, ports: &[u16], directory: &std::path::Path) -> [NodeProcess; 2] {
-    let mut text = format!("[cluster]\n{cluster}\n[server]\nworker_threads = 1\n");
+    let mut text = format!("[cluster]\n{cluster}\n[server]\nworker_threads = 1\nin_memory = true\n");
     for (number, port) in (1..).zip(ports) {
         let node =
             format!("[[nodes]]\nid = \"node-{number}\"\naddr = \"0.0.0.0:{port}\"\nannounce = \"{address}:{port}\"\n");
@@ -357,7 +357,7 @@ fn shutdown_stops_a_node_cleanly_without_a_reply() {
 
 #[test]
 fn one_connection_chooses_its_quorum_and_the_others_keep_theirs() {
-    let mut cluster = Cluster::start(&Layout::of(3));
+    let mut cluster = Cluster::start(&Layout { read_quorum: 1, ..Layout::of(3) });
     cluster.kill(1);
     cluster.kill(2);
     let mut client = cluster.node(0).client();

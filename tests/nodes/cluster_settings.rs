@@ -118,7 +118,7 @@ fn a_node_that_cannot_use_a_value_is_named_and_takes_the_others() {
     fs::write(&cluster.config, Layout::of(2).text(&cluster.ports)).unwrap();
     cluster.spawn(1);
     cluster.wait_all_ready();
-    let request = ["CLUSTER", "SET", "appendfsync", "always", "timeout", "900"];
+    let request = ["CLUSTER", "SET", "appendfsync", "everysec", "timeout", "900"];
     assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());
     assert_eq!(value(cluster.node(1), "timeout"), "900");
     assert!(status(cluster.ports[0]).contains("node-2 cannot use the appendfsync of the cluster"));
@@ -219,7 +219,7 @@ fn links_between_nodes_take_no_place_of_a_client() {
 fn a_start_can_ignore_the_values_in_its_directory_and_those_of_the_other_nodes() {
     let (data, mut cluster) = start(2);
     let port = cluster.ports[1];
-    run(port, "set timeout=900 appendfsync=always databases=4").unwrap();
+    run(port, "set timeout=900 appendfsync=everysec databases=4").unwrap();
     cluster.kill(1);
     let restart = |names: &str| {
         let mut command = ringkv_command(None);
@@ -227,15 +227,15 @@ fn a_start_can_ignore_the_values_in_its_directory_and_those_of_the_other_nodes()
         NodeProcess::spawn_with(command, &cluster.config, "node-2", port)
     };
     let values = |node: &NodeProcess| ["timeout", "appendfsync", "databases"].map(|name| value(node, name));
-    assert_eq!(values(&restart("all")), ["700", "everysec", "16"]);
+    assert_eq!(values(&restart("all")), ["700", "always", "16"]);
 
     fs::remove_file(data.path().join("node-2/settings")).unwrap();
     let node = restart("Timeout,appendfsync");
     wait_until("the node has learned the values", || value(&node, "databases") == "4");
-    assert_eq!(values(&node), ["700", "everysec", "4"]);
+    assert_eq!(values(&node), ["700", "always", "4"]);
     wait_until("the warning", || status(port).contains("--ignore-cluster-settings"));
     run(port, "set timeout=800 --reset appendfsync").unwrap();
-    assert_eq!(values(&node), ["800", "everysec", "4"]);
+    assert_eq!(values(&node), ["800", "always", "4"]);
     wait_until("the other node follows", || values(cluster.node(0)) == values(&node));
 }
 
@@ -269,7 +269,7 @@ fn the_read_quorum_of_the_file_is_raised_node_by_node_also_at_a_node_that_has_jo
     let mut third = join(&cluster);
     wait_until_stable(&third, "nodes = 3");
     assert_eq!(third.client().ask(&["SET", "key", "kept"]), Reply::ok());
-    let raised = fs::read_to_string(&cluster.config).unwrap().replace("read_quorum = 1", "read_quorum = 2");
+    let raised = fs::read_to_string(&cluster.config).unwrap().replace("[cluster]", "[cluster]\nread_quorum = 2");
     fs::write(&cluster.config, raised).unwrap();
 
     third.kill();
@@ -293,11 +293,7 @@ fn the_read_quorum_of_the_file_is_raised_node_by_node_also_at_a_node_that_has_jo
 
 #[test]
 fn a_read_quorum_that_nobody_has_chosen_follows_the_other_quorums() {
-    let mut cluster = Cluster::configure(Layout::of(5));
-    let text = fs::read_to_string(&cluster.config).unwrap();
-    fs::write(&cluster.config, text.replace("read_quorum = 2\n", "")).unwrap();
-    (0..5).for_each(|node| cluster.spawn(node));
-    cluster.wait_all_ready();
+    let cluster = Cluster::start(&Layout::of(5));
     assert_eq!(value(cluster.node(4), "read-quorum"), "2");
     for (change, read_quorum) in [("replication_factor=5", "3"), ("write_quorum=4", "2")] {
         run(cluster.ports[0], &format!("set {change}")).unwrap();

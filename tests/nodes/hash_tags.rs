@@ -16,7 +16,7 @@ fn assert_says(text: &str, expected: &str) {
 
 #[test]
 fn an_operator_is_led_from_a_fourth_node_to_a_rule() {
-    let cluster = Cluster::start(&Layout { read_quorum: 2, ..Layout::of(3) });
+    let cluster = Cluster::start(&Layout::of(3));
     let (port, spare) = (cluster.ports[0], Ports::reserve(1));
     let write = format!("MSET {}", (0..20).map(|job| format!("rq:job:{job} v")).collect::<Vec<_>>().join(" "));
     assert_eq!(ask(&cluster, &write), Reply::ok());

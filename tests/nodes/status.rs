@@ -74,7 +74,7 @@ fn a_cluster_is_converged_then_degraded_then_unavailable_as_nodes_die() {
         let shown = wait_for_output(&cluster, index, &[], |shown| shown.exit_code == Some(0));
         assert!(shown.verdict().starts_with("converged: 3 nodes alive"), "{shown:?}");
         assert!(["node-1", "node-2", "node-3"].iter().all(|id| shown.state_of(id) == Some("alive")), "{shown:?}");
-        assert!(shown.text.contains("N=3, W=2, R=1") && shown.text.contains("100.0%"), "{shown:?}");
+        assert!(shown.text.contains("N=3, W=2, R=2") && shown.text.contains("100.0%"), "{shown:?}");
     }
 
     cluster.kill(1);
@@ -83,7 +83,7 @@ fn a_cluster_is_converged_then_degraded_then_unavailable_as_nodes_die() {
     assert_eq!((shown.state_of("node-2"), shown.exit_code), (Some("down"), Some(1)), "{shown:?}");
 
     cluster.kill(2);
-    let verdict = "UNAVAILABLE: all of the keys cannot be written (W=2), reads go on";
+    let verdict = "UNAVAILABLE: all of the keys have no quorum (W=2, R=2)";
     let shown = wait_for_output(&cluster, 0, &[], |shown| shown.verdict().starts_with(verdict));
     assert_eq!(shown.exit_code, Some(2), "{shown:?}");
 
@@ -155,7 +155,9 @@ fn waiting_ends_when_a_killed_node_has_caught_up_again_or_the_time_is_up() {
     // After that, no other node may be the only one that holds some key.
     cluster.kill(0);
     cluster.kill(1);
-    assert_eq!(cluster.node(2).client().ask(&["GET", "7"]).text(), "value");
+    let mut client = cluster.node(2).client();
+    assert_eq!(client.ask(&["QUORUM", "READ", "1"]).text(), "OK");
+    assert_eq!(client.ask(&["GET", "7"]).text(), "value");
 }
 
 #[test]

@@ -28,7 +28,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Three nodes with R + W > N: a read at any node returns what was written last at any other.
 fn three() -> Cluster {
-    Cluster::start(&Layout { read_quorum: 2, ..Layout::of(3) })
+    Cluster::start(&Layout::of(3))
 }
 
 fn url(port: u16, more: &str) -> String {

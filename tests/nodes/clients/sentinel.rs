@@ -266,7 +266,8 @@ fn agreed_on(name: &str, cluster: &Cluster, nodes: &[usize], old: Option<usize>)
 
 #[test]
 fn the_name_of_a_tag_leads_to_its_replicas() {
-    let mut cluster = Cluster::start(&Layout { sentinels: 5, hash_tags: "mail = ['job:']".into(), ..Layout::of(5) });
+    let mut cluster =
+        Cluster::start(&Layout { sentinels: 5, read_quorum: 1, hash_tags: "mail = ['job:']".into(), ..Layout::of(5) });
     (0..5).for_each(|node| wait_for_sentinels(&cluster, node, 5));
     let rule = ask(&mut cluster.node(0).client(), "CLUSTER TAGS").text();
     let replicas: Vec<_> = (0..5).filter(|node| rule.contains(&format!("node-{}", node + 1))).collect();

@@ -84,7 +84,7 @@ fn a_script_sets_a_field_in_more_hashes_than_fit_into_memory() {
 #[test]
 fn they_are_switched_off_only_if_the_data_fit() {
     let machine = Machine::new();
-    let without_directory = machine.spawn(0, &format!("--port {} {COLD}", machine.port(0)));
+    let without_directory = machine.spawn(0, &format!("--port {} --in-memory {COLD}", machine.port(0)));
     assert!(machine.failure(0, without_directory).contains("needs a directory"));
     let node = machine.first("--maxmemory 2mb");
     assert!(ask(&machine, "CONFIG SET cold-bytes-max 1gb").contains("OK"));

@@ -69,7 +69,7 @@ fn check_takes_a_file_of_either_kind_and_flags() {
         fs::write(directory.path().join(name), text).unwrap();
     }
     for (arguments, exit_code, part) in [
-        ("check redis.conf", 0, "127.0.0.1:7000\nnode-1: log in . (appendfsync everysec), Unix socket r.sock\n"),
+        ("check redis.conf", 0, "127.0.0.1:7000\nnode-1: log in . (appendfsync always), Unix socket r.sock\n"),
         ("--maxclients 7 check redis.conf", 0, "clients <= 7,"),
         ("check redis.conf", 0, "warning: redis.conf: line 3: `replicaof` is ignored"),
         ("check users.conf", 2, "`app` on line 1: rule 2 is wrong: A user cannot be limited to some databases"),
@@ -322,8 +322,8 @@ fn a_relative_socket_is_in_dir() {
 fn settings_with_which_redis_keeps_other_data_are_warned_of() {
     let directory = tempfile::tempdir().unwrap();
     for (text, flags, advice) in [
-        ("", "", Some("`dir .`")),
-        ("appendonly no", "", Some("`dir .`")),
+        ("", "", None),
+        ("appendonly no", "", None),
         ("dir d\nsave ''", "", Some("`appendonly no`")),
         ("", "--dir d --save= ", Some("`appendonly no`")),
         ("", "--dir d ", None),

@@ -22,7 +22,7 @@ impl LoggingNode {
     fn spawn(mut ringkv: Command) -> Self {
         let ports = Ports::reserve(1);
         let port = ports.numbers[0].to_string();
-        let child = ringkv.args(["--port", &port, "--threads", "1", "--log", "debug"]).spawn().unwrap();
+        let child = ringkv.args(["--port", &port, "--in-memory", "--threads", "1", "--log", "debug"]).spawn().unwrap();
         Self { child, ports }
     }
 
@@ -106,7 +106,7 @@ fn an_unread_pipe_delays_no_client_and_loses_no_line_that_fits() {
 #[test]
 fn a_node_that_cannot_start_exits_though_its_log_is_not_read() {
     // Given a full pipe
-    let script = "head -c 1000000 /dev/zero >&2 & sleep 1; kill $!; exec \"$0\" --bind 192.0.2.1";
+    let script = "head -c 1000000 /dev/zero >&2 & sleep 1; kill $!; exec \"$0\" --in-memory --bind 192.0.2.1";
     let mut command = Command::new("sh");
     let mut child = command.args(["-c", script, ringkv_binary()]).stderr(Stdio::piped()).spawn().unwrap();
     let status = poll("its end", TIMEOUT + Duration::from_secs(1), || child.try_wait().unwrap());

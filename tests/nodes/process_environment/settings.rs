@@ -60,6 +60,7 @@ impl Machine {
             "maxmemory" | "maxmemory_clients" | "timeout" => "1000000000",
             "maxmemory_policy" => "allkeys-lru",
             "max_clients" => "50",
+            "read_quorum" => "2",
             "client_output_buffer_limit" => "normal 1000000 2000000 3 slave 4 5 6 pubsub 7 8 9",
             "unixsocketperm" => "770",
             "notify_keyspace_events" => "AKE",
@@ -139,11 +140,12 @@ impl Machine {
 #[test]
 fn every_setting_of_a_node_is_read_from_every_source() {
     require!(Openssl);
-    // The sample of `client_view` excludes that of `cluster_enabled`.
+    // The sample of `client_view` excludes that of `cluster_enabled`, and that of `in_memory` those of the disk.
     let of_node = Setting::all().filter(|setting| setting.is_of_node());
-    let (view, others): (Vec<_>, Vec<_>) = of_node.partition(|setting| setting.key == "client_view");
+    let (apart, others): (Vec<_>, Vec<_>) =
+        of_node.partition(|setting| matches!(setting.key, "client_view" | "in_memory"));
     for source in [Source::ClusterToml, Source::Flags, Source::Environment, Source::RedisConf, Source::DirectiveFlags] {
-        for settings in [&view, &others] {
+        for settings in [&apart, &others] {
             let machine = Machine::new();
             let (_node, mut client) =
                 machine.start(|command, directory| machine.configure(source, settings, command, directory));

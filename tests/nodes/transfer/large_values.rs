@@ -56,8 +56,7 @@ fn large_values_of_all_types_go_through_an_import_a_backup_and_a_restore() {
     let options = format!("--to {} --keep 1 --max-pause 2000", store.path().display());
     Transfer::start(&format!("backup {options}"), source.ports[1]).expect(0, "with 6 keys");
     let target = Cluster::start(&Layout::of(1));
-    Transfer::start(&format!("restore --from {}", store.path().display()), target.ports[0])
-        .expect(0, "Imported 6 keys");
+    Transfer::start(&format!("restore --from {}", store.path().display()), target.ports[0]).expect(0, "with 6 keys");
     assert_eq!(details(target.ports[0]), details(redis.port));
     redis.assert_equals(target.ports[0]);
 }

@@ -235,8 +235,8 @@ fn no_client_sees_or_changes_a_part_of_the_backup() {
     let mut tool = target.tool(&format!("{restore} --anyway"));
     tool.wait_for("OOM");
     for port in &target.cluster.ports {
-        for words in [&["READY"][..], &["INCR", "invoice"]] {
-            let reply = RawClient::connect(*port).ask(words);
+        for words in [["GET", "a:1"], ["INCR", "invoice"]] {
+            let reply = RawClient::connect(*port).ask(&words);
             assert!(matches!(&reply, Reply::Error(text) if text.starts_with("LOADING")), "{words:?}: {reply:?}");
         }
     }

@@ -14,7 +14,7 @@ const SEEDS_FOR_ALL_PAIRS: u64 = 20_000;
 
 /// The settings that no seed draws, with the reasons. A name that ends in `*` is a prefix.
 const EXCEPTED_SETTINGS: &[(&str, &[&str])] = &[
-    ("the simulation gives a node its directory, or none", &["dir"]),
+    ("the simulation gives a node its directory, or none", &["dir", "in_memory"]),
     (
         "sockets, ports, threads and the process are not simulated",
         &[

@@ -149,7 +149,7 @@ fn a_pipeline_takes_effect_in_order_wherever_its_keys_are() {
 /// The reads of a pipeline return its own writes, but only once these have their quorum.
 #[test]
 fn a_pipeline_never_reads_what_it_failed_to_write() {
-    let mut cluster = Cluster::start(&Layout::of(3));
+    let mut cluster = Cluster::start(&Layout { read_quorum: 1, ..Layout::of(3) });
     let mut client = cluster.node(0).client();
     assert_eq!(client.ask(&["SET", "key", "before"]), Reply::ok());
     wait_until("this node has it", || client.ask(&["GET", "key"]) == Reply::bulk("before"));

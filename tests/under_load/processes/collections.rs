@@ -76,8 +76,8 @@ fn changes_and_questions_travel_in_place_of_large_values() {
 }
 
 #[test]
-fn streams_on_different_nodes_are_read_where_they_are() {
-    let cluster = Cluster::start(&Layout::of(NODES));
+fn with_r_1_streams_on_different_nodes_are_read_where_they_are() {
+    let cluster = Cluster::start(&Layout { read_quorum: 1, ..Layout::of(NODES) });
     let (mut writer, long) = (cluster.node(0).client(), "v".repeat(200_000));
     let streams = ["a", "b", "c", "d", "e", "f"];
     for stream in streams {
@@ -175,7 +175,7 @@ fn one_replica_sends_a_long_string_and_the_others_their_versions() {
 
 #[test]
 fn nodes_with_different_limits_of_encodings_hold_equal_values() {
-    let cluster = Cluster::start(&Layout { read_quorum: 2, ..Layout::of(3) });
+    let cluster = Cluster::start(&Layout::of(3));
     let mut clients = [0, 1, 2].map(|node| cluster.node(node).client());
     assert_eq!(ask(&mut clients[0], "CONFIG SET zset-max-listpack-entries 1"), Reply::ok());
     let mut encodings = BTreeSet::new();

@@ -111,7 +111,7 @@ fn without_its_quorum_a_write_is_refused_and_nothing_is_written() {
 
 #[test]
 fn flushed_keys_do_not_come_back_with_a_node_that_was_away() {
-    let mut cluster = Cluster::start(&Layout { read_quorum: 2, ..Layout::of(3) });
+    let mut cluster = Cluster::start(&Layout::of(3));
     let mut client = cluster.node(0).client();
     for number in 0..100 {
         assert_eq!(client.ask(&["SET", &format!("key{number}"), "value"]), Reply::ok());

@@ -37,8 +37,9 @@ fn run(client: &mut RawClient, commands: &str, key: &str) {
 
 /// Calls `check` on one, three and five nodes with a tracking client, another client, each of the `cases` and a new key.
 fn for_each_case(options: &str, cases: &[&str], check: impl Fn(&mut RawClient, &mut RawClient, &str, &str)) {
-    for nodes in [1, 3, 5] {
-        let cluster = Cluster::start(&Layout { request_timeout_ms: 20_000, ..Layout::of(nodes) });
+    // With five nodes and R = 2, a client that rereads a key of its own distributed transaction may get a further invalidation.
+    for (nodes, read_quorum) in [(1, 1), (3, 1), (3, 2), (5, 1)] {
+        let cluster = Cluster::start(&Layout { read_quorum, request_timeout_ms: 20_000, ..Layout::of(nodes) });
         let (mut client, mut other) = (resp3_client(&cluster, 0), cluster.node(nodes - 1).client());
         let keys: Vec<_> = (0..KEYS * cases.len()).map(|number| format!("key{number}")).collect();
         for key in &keys {
