@@ -44,6 +44,28 @@ fn a_single_node_keeps_its_keys_over_a_stop_and_a_kill() {
 }
 
 #[test]
+fn a_node_that_is_later_told_to_keep_its_data_stays_in_its_directory() {
+    let machine = Machine::new();
+    fs::write(machine.directory.path().join("redis.conf"), "save 60 1\n").unwrap();
+    for (arguments, starts) in ["", "--appendonly yes", "redis.conf"].into_iter().zip(1..) {
+        let _node = start(&machine, 0, arguments);
+        assert_eq!(machine.ask(0, &["INCR", "starts"]), Reply::Integer(starts), "{arguments}");
+    }
+}
+
+#[test]
+fn the_flag_of_a_directory_outranks_the_variable_for_none() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("redis.conf"), "").unwrap();
+    for (flags, has_log) in [(&["--dir", "data"][..], true), (&[], false)] {
+        let mut check = ringkv_command(None);
+        check.args(flags).args(["check", "redis.conf"]).env("RINGKV_IN_MEMORY", "yes").current_dir(&directory);
+        let shown = String::from_utf8(check.output().unwrap().stdout).unwrap();
+        assert!(shown.contains("promise: ") && shown.contains("log in ") == has_log, "{shown}");
+    }
+}
+
+#[test]
 fn a_file_with_only_nodes_gives_strict_reads_and_directories() {
     let machine = Machine::new();
     let table = |node| format!("[[nodes]]\nid = 'n{node}'\naddr = '127.0.0.1:{}'\n", machine.port(node));

@@ -73,12 +73,12 @@ impl CommandLine {
         rest: &mut Words<'_>,
         earlier: Option<OsString>,
     ) -> Option<OsString> {
+        // Any other word than a file or a subcommand is taken, so that the error names the flag.
+        let is_value =
+            |text: &str| arguments::redis_conf(text).is_err() && !is_subcommand(&Cli::command(), text.as_ref());
         match name {
             "save" => {
-                // Any other word than a file or a subcommand is taken, so that the error names this flag.
-                let is_rule =
-                    |text: &str| arguments::redis_conf(text).is_err() && !is_subcommand(&Cli::command(), text.as_ref());
-                values.extend(std::iter::from_fn(|| next_text(rest, is_rule)));
+                values.extend(std::iter::from_fn(|| next_text(rest, is_value)));
                 // Rules add up, and an empty one clears them.
                 let rules = values.join(" ");
                 let earlier = earlier.filter(|_| !rules.trim().is_empty()).unwrap_or_default();
@@ -93,8 +93,7 @@ impl CommandLine {
                 }
             }
             "in-memory" if values.is_empty() => {
-                let is_switch = |text: &str| ["yes", "no"].iter().any(|word| text.eq_ignore_ascii_case(word));
-                return Some(next_text(rest, is_switch).unwrap_or_else(|| "yes".to_owned()).into());
+                return Some(next_text(rest, is_value).unwrap_or_else(|| "yes".to_owned()).into());
             }
             _ => {}
         }

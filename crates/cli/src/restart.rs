@@ -36,7 +36,7 @@ impl ServeArguments {
         let given = self.settings.alone();
         let dir = match &file {
             Some(file) if given.dir.is_none() && !given.in_memory => self.directory_below(file),
-            _ => given.directory(&self.name_of_single_node()),
+            _ => given.directory(&self.name_of_single_node(&given)),
         };
         let Some(dir) = dir else { return Ok(None) };
         let Some(topology) = TopologyFile::load(&dir).map_err(failure)? else { return Ok(None) };

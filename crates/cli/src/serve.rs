@@ -5,6 +5,7 @@ use std::path::{self, Path, PathBuf};
 
 use ringkv_base::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
 use ringkv_base::ring::NodeNumber;
+use ringkv_cluster::disk::LockedDirectory;
 
 use super::network::local_ip;
 use super::redis_conf::{Arguments, RedisConf, STANDARD_INPUT, asks_for_disk, locate, read_acl_file};
@@ -64,10 +65,18 @@ impl ServeArguments {
         }
     }
 
-    /// As in Redis, a single node that is told to keep its data, but not where, uses the working directory.
-    fn default_to_working_directory(&mut self) {
+    /// As in Redis, a single node that is told to keep its data, but not where, uses the working directory. But it does not
+    /// leave its default directory for an unused one. `of_file` has the settings of its redis.conf.
+    fn default_to_working_directory(&mut self, of_file: &ServerConfig) {
         let given = self.settings.alone();
-        if given.dir.is_none() && asks_for_disk(given.appendonly, given.save.as_ref()) {
+        let is_asked_for =
+            [&given, of_file].iter().any(|server| asks_for_disk(server.appendonly, server.save.as_ref()));
+        if !is_asked_for || given.dir.is_some() || of_file.dir.is_some() {
+            return;
+        }
+        let default = ServerConfig::default().directory(&self.name_of_single_node(of_file));
+        let is_default_in_use = default.is_some_and(|default| LockedDirectory::was_used(&default));
+        if !is_default_in_use || LockedDirectory::was_used(Path::new(".")) {
             self.settings.set_dir(".".into());
         }
     }
@@ -75,7 +84,7 @@ impl ServeArguments {
     /// Combines these arguments with the file at `config`, if there is one.
     pub(super) fn options(mut self, config: Option<&Path>) -> Result<ServeOptions, Failure> {
         if config.is_none() {
-            self.default_to_working_directory();
+            self.default_to_working_directory(&ServerConfig::default());
         }
         if let Some(options) = self.options_from_directory(config)? {
             return Ok(options);
@@ -86,7 +95,7 @@ impl ServeArguments {
         };
         let name = match config {
             Some(_) => loaded.cluster.nodes[node.as_usize()].id.to_string(),
-            None => self.name_of_single_node(),
+            None => self.name_of_single_node(&loaded.server),
         };
         self.finish(loaded, (node, &name), config)
     }
@@ -104,19 +113,23 @@ impl ServeArguments {
             let advice = "write a port, a `tls-port` or a `unixsocket`";
             return Err(Failure::usage_error(format!("{shown}: `port 0` leaves nothing to listen on; {advice}")));
         }
-        if config.server.dir.is_none() {
-            self.default_to_working_directory();
-        }
+        self.default_to_working_directory(&config.server);
         let (single, node) = self.single_node()?;
         config.cluster.nodes = single.cluster.nodes;
         warnings.extend(own.iter().map(|warning| format!("{shown}: {warning}")));
-        let name = self.name_of_single_node();
+        let name = self.name_of_single_node(&config.server);
         self.finish(config, (node, &name), files.iter().copied().find(|&file| file != STANDARD_INPUT))
     }
 
-    /// The name of the default directory of a node without a cluster.toml. Its port tells it from others on the machine.
-    pub(super) fn name_of_single_node(&self) -> String {
-        self.node.clone().unwrap_or_else(|| self.port_or(DEFAULT_PORT).to_string())
+    /// The name of the default directory of a node without a cluster.toml. Its port, or else its Unix socket, tells it from others
+    /// on the machine. `of_file` has the settings of its redis.conf.
+    pub(super) fn name_of_single_node(&self, of_file: &ServerConfig) -> String {
+        let socket = self.settings.alone().unixsocket.or_else(|| of_file.unixsocket.clone());
+        match (&self.node, self.port_or(DEFAULT_PORT), socket) {
+            (Some(name), ..) => name.clone(),
+            (None, 0, Some(socket)) => socket.display().to_string(),
+            (None, port, _) => port.to_string(),
+        }
     }
 
     fn finish(
@@ -190,7 +203,7 @@ impl ServeArguments {
         if let Some(id) = &self.node {
             // Otherwise a node that was meant to be in a file would start as a cluster of its own.
             if self.settings.alone().dir.is_none() {
-                let advice = "name it with --config as well, or give the node a --dir";
+                let advice = "name it with --config as well, or give a single node a --dir";
                 return Err(Failure::usage_error(format!("--node {id} is a node of a file; {advice}")));
             }
             check_name(id).map_err(Failure::usage_error)?;
@@ -364,6 +377,7 @@ mod tests {
         for (arguments, file, dir) in [
             ("", None, Some("ringkv-data/6379")),
             ("--port 7000", None, Some("ringkv-data/7000")),
+            ("--port 0 --unixsocket /run/a", None, Some("ringkv-data/%2Frun%2Fa")),
             ("--appendonly no", None, Some("ringkv-data/6379")),
             ("--in-memory no", None, Some("ringkv-data/6379")),
             ("--appendonly yes", None, Some(".")),

@@ -6,6 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use ringkv_base::config::{Kind, LoadedConfig, ServerConfig, Setting, Source};
 
@@ -82,7 +83,13 @@ impl Args for SettingFlags {
 impl FromArgMatches for SettingFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let given = |setting: &Setting| Some((setting.key, matches.get_one::<OsString>(setting.key)?.clone()));
-        Ok(Self(settings().filter_map(given).collect()))
+        let mut values: BTreeMap<_, _> = settings().filter_map(given).collect();
+        // A flag outranks a variable, also if one names a directory and the other says that there is none.
+        let is_flag = |key| matches.value_source(key) == Some(ValueSource::CommandLine);
+        if is_flag(DIR) && !is_flag(IN_MEMORY) {
+            values.remove(IN_MEMORY);
+        }
+        Ok(Self(values))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

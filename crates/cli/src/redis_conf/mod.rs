@@ -59,12 +59,9 @@ impl RedisConf {
     pub(super) fn parse(files: &[(&Path, impl AsRef<[u8]>)]) -> Result<Self, String> {
         let mut conf = Self::new(LoadedConfig::default());
         files.iter().try_for_each(|(file, bytes)| conf.read(bytes.as_ref(), file, 0))?;
-        let server = &mut conf.config.server;
-        if asks_for_disk(server.appendonly, server.save.as_ref()) {
-            server.dir.get_or_insert_with(|| ".".into());
-        }
-        for name in ["dump.rdb", "appendonlydir"] {
-            if let Some(path) = server.dir.as_ref().map(|dir| dir.join(name)).filter(|path| path.exists()) {
+        let dir_of_redis = conf.config.server.dir.clone().unwrap_or_else(|| ".".into());
+        for path in ["dump.rdb", "appendonlydir"].map(|name| dir_of_redis.join(name)) {
+            if path.exists() {
                 conf.warnings
                     .push(format!("{} is not loaded; `ringkv import` brings in the data of Redis", path.display()));
             }
@@ -285,8 +282,7 @@ mod tests {
                     save 1 1\nsave ''\nsave 900 1\nsave 60 5\nuser app on >pw\nhz 10\nmasterauth sesame";
         let RedisConf { config: LoadedConfig { cluster, server }, arguments, warnings, .. } = load(text).unwrap();
         assert_eq!((arguments.port, arguments.bind), (Some(2), Some([0; 4].into())));
-        let disk = server.disk().unwrap();
-        assert_eq!((disk.save_rules().to_string(), disk.dir), ("900 1 60 5".to_owned(), ".".into()));
+        assert_eq!(server.save.unwrap().to_string(), "900 1 60 5");
         assert_eq!((server.requirepass.unwrap().reveal(), server.maxmemory), ("a A#", 1024));
         assert_eq!(cluster.users[0].rules.reveal(), "on >pw");
         assert!(warnings[0].ends_with("not -::*"), "{warnings:?}");

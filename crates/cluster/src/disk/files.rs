@@ -46,6 +46,12 @@ pub struct LockedDirectory {
 }
 
 impl LockedDirectory {
+    /// Whether a node has ever opened the directory at `path`.
+    #[must_use]
+    pub fn was_used(path: &Path) -> bool {
+        path.join(LOCK).exists()
+    }
+
     /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
