@@ -1,6 +1,6 @@
 //! A lock with a fencing token.
 //!
-//! Run `scripts/start_cluster.sh --read-quorum 2`, then `cargo run --example lock`.
+//! Run `scripts/start_cluster.sh`, then `cargo run --example lock`.
 //!
 //! A lock has to expire, or a client that dies would hold it for ever. But a client that stalls can then still write after its lock
 //! has expired. So each holder gets a number that is higher than all earlier ones, the fencing token, and the protected system

@@ -189,7 +189,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A restore has begun and not ended"
-          description: "Keys are missing. If ringkv restore has stopped, repeat it."
+          description: "The cluster is locked. If ringkv restore has stopped, repeat it."
           runbook: "docs/troubleshooting.md#a-restore-is-unfinished"
 
       - alert: RingkvMemoryNearLimit

@@ -69,7 +69,7 @@ pub(super) fn restore(
         }
         None if settings.cold_bytes_max > 0 => {
             return Err(std::io::Error::other(
-                "`cold_bytes_max` needs a directory; leave out either it or `in_memory`",
+                "`cold_bytes_max` needs a directory; leave out either it, or `in_memory` and `save \"\"`",
             )
             .into());
         }

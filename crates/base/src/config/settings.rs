@@ -171,7 +171,7 @@ server_settings! {
         Text::new("BYTES", "bytes, or a share of `maxmemory` such as \"10%\""), effect(Live);
     /// Whether a node without a password serves only clients on its own machine.
     protected_mode: bool = true, Kind::Switch, effect(Live), heading(SERVING);
-    /// A Unix socket for clients; with `--port 0` they are served on nothing else. A relative path is in `dir`. A
+    /// A Unix socket for clients; with `--port 0` they are served on nothing else. A relative path is in `dir`, if that is set. A
     /// socket that a dead process has left there is replaced. Nodes on one machine need different paths.
     unixsocket: Option<PathBuf> = None, Kind::Path, heading(SERVING);
     /// The permissions of the Unix socket; 0 leaves them to the umask.

@@ -64,7 +64,10 @@ impl Facts {
                 r + w <= n,
                 "a read can miss an acknowledged write; raise `read_quorum` to a majority, unless a stale read cannot hurt you",
             ),
-            (!self.has_log, "writes are lost if all nodes stop; leave out `in_memory`, and leave `appendonly` on"),
+            (
+                !self.has_log,
+                "writes are lost if all nodes stop; leave out `in_memory` and `save \"\"`, and leave `appendonly` on",
+            ),
             (
                 !self.limits_memory,
                 "the keys have no memory limit; set `maxmemory` to at most 70 % of a machine's memory",

@@ -258,7 +258,7 @@ fn propose(
     // It would come back in epoch 0 and acknowledge writes alone.
     if coordinator.replica.config.replication_factor == 1 && coordinator.node.persistence.disk().is_none() {
         return Err(CommandError::text(
-            "ERR a cluster that began with one copy of each key can change only if its nodes have a --dir",
+            "ERR a cluster that began with one copy of each key can change only if its nodes have directories",
         ));
     }
     Ok(async move {

@@ -144,7 +144,7 @@ pub(crate) fn save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     match context.server.users().has_directory() {
         true => Ok(replication::save(context.server)),
         false => Err(CommandError::text(
-            "ERR this node has no directory to keep users in; set `dir`, or write them into [[users]]",
+            "ERR this node has no directory to keep users in; start it without --in-memory, or write them into [[users]]",
         )),
     }
 }

@@ -18,7 +18,7 @@ use super::live_settings;
 use super::runtime_config::open_files;
 
 pub(in crate::admin) const NO_DIRECTORY: &str =
-    "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
+    "this node keeps its data in memory alone: restart it without --in-memory or save \"\"";
 const TOO_MANY_CLIENTS: &str = "The operating system is not able to handle the specified number of clients";
 const NO_TLS: &str = "this node has no TLS port: restart it with one (tls_port, --tls-port)";
 const NOT_MIXED: &str = "the client_view of this node decides that";

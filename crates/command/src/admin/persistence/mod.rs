@@ -19,7 +19,9 @@ const IN_PROGRESS: &str = "ERR Background save already in progress";
 
 fn disk<'a>(context: &Context<'a>) -> Result<&'a Arc<Disk>, CommandError> {
     let disk = context.server.node.persistence.disk();
-    disk.ok_or_else(|| CommandError::text("ERR this node keeps its data in memory only; start it with --dir"))
+    disk.ok_or_else(|| {
+        CommandError::text("ERR this node keeps its data in memory only; start it without --in-memory or save \"\"")
+    })
 }
 
 /// SAVE. Unlike in Redis, other clients are served meanwhile.
