@@ -68,6 +68,11 @@ impl Replica {
         self
     }
 
+    /// Whether hints are on. A node expects the same of its peers.
+    pub(super) fn keeps_hints(&self) -> bool {
+        self.hints.peer_bytes_max > 0
+    }
+
     /// The state of the hints for `peer`.
     #[must_use]
     pub(crate) fn hint_status(&self, peer: NodeNumber) -> HintStatus {

@@ -18,6 +18,12 @@ impl Replica {
         self.may_ack(slot) && self.check_promises_allowed(now).is_ok()
     }
 
+    /// Whether this node stores a peer's write in one round. While its disk is unwell, it leaves the write to a hint if hints are on.
+    fn may_store(&self, slot: Slot, now: UnixMs) -> bool {
+        let stores_without_vote = || !self.keeps_hints() && self.may_serve_reads(slot) && !self.declines_values();
+        self.may_vote(slot, now) || stores_without_vote() && self.check_promises_allowed(now).is_ok()
+    }
+
     /// Serves one group of a peer's round, whose first key has `slot`. After any reply but `Ok` and `Syncing`, its writes are not here.
     pub(super) fn write_if(&self, slot: Slot, group: &[ConditionalWrite<'_>], now: UnixMs) -> PeerReply {
         let mut values = SmallVec::<[Option<ReceivedValue<'_>>; 2]>::new();
@@ -53,7 +59,7 @@ impl Replica {
             return if is_confirmed || is_on(Mutation::UnchangedIsNotChecked) { PeerReply::Ok } else { self.refusal() };
         };
         let checked = checked.and_then(|()| self.check_incarnation(ballot));
-        let is_here = if has_bases && checked.is_ok() && keys.iter().all(|key| self.may_vote(key.slot, now)) {
+        let is_here = if has_bases && checked.is_ok() && keys.iter().all(|key| self.may_store(key.slot, now)) {
             self.assert_clock_has_reached(ballot);
             self.store.write_if(&keys, ballot, group[0].entry, now)
         } else {
@@ -75,7 +81,7 @@ impl Replica {
     fn note_refused(&self, group: &[ConditionalWrite<'_>], ballot: Version) {
         for write in group {
             self.keep_delta(write.record, (ballot, write.base.version), None, &[]);
-            if write.is_large {
+            if write.is_large || !self.keeps_hints() {
                 self.request_repair(write.record.key, ballot, ballot.node());
             }
         }
