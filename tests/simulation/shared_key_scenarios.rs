@@ -200,6 +200,18 @@ async fn a_key_that_was_left_out_does_not_show_its_old_value() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_key_that_was_left_out_is_listed_and_counted_as_soon_as_its_quorum_is_back() {
+    for command in ["KEYS *", "DBSIZE"] {
+        let (cluster, _, _) = split_during_a_transaction().await;
+        cluster.network.heal_all();
+        cluster.dial_all();
+        cluster.until_linked().await;
+        let ClientReply::Value(Some(reply)) = cluster.call(3, command).await else { panic!("{command} fails") };
+        assert!(reply[1..].starts_with('2'), "{command}: {reply}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_released_key_is_not_written_again_when_the_others_return() {
     let (cluster, near, far) = split_during_a_transaction().await;
     assert_eq!(cluster.call(0, &format!("DEL {near}")).await, ClientReply::value(":1"));

@@ -75,6 +75,19 @@ fn a_script_lists_the_keys_that_its_node_has_missed() {
 }
 
 #[test]
+fn a_listing_waits_for_the_keys_that_a_settled_flush_has_left_out() {
+    let features = "FiveNodes,StrictReads,WritesToAll,SyncAlways,Rules,ChangeOfRules,Hang,FullDisk,SlowDisk,LostDisk,\
+        Cache,MassDeletion,Scripts,AllCommands,Listings";
+    assert_holds(features, 700_324..700_325);
+}
+
+#[test]
+fn a_node_with_a_full_disk_needs_no_hints_to_tell_its_caches() {
+    assert_holds("NoHints,FullDisk,Transactions,Invalidations", 700_236..700_237);
+    assert_holds("Events,NoHints,FullDisk,Invalidations", 700_619..700_620);
+}
+
+#[test]
 fn a_node_without_room_keeps_no_cache_stale() {
     assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
 }

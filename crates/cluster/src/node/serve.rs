@@ -94,9 +94,7 @@ impl Node {
                 PeerReply::Syncing.encode(out);
             }
             PeerRequest::Count { alive } => PeerReply::Integer(replica.count_keys(&alive)).encode(out),
-            PeerRequest::CountIn { alive, database } => {
-                PeerReply::Integer(replica.count_keys_in(&alive, database)).encode(out);
-            }
+            PeerRequest::CountIn { alive, database } => replica.count_keys_in(&alive, database, now).encode(out),
             PeerRequest::UsesDatabases(marker) => {
                 PeerReply::Integer(replica.uses_databases(marker, now).into()).encode(out);
             }

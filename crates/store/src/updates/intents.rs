@@ -31,7 +31,7 @@
 //!
 //! If some keys of a distributed transaction have no quorum, but its commit record has, the others are settled and
 //! *released* from its intents. The keys that are left may then be behind a transaction that has taken effect, so no
-//! record of them is given away once such an intent is *overdue*.
+//! record of them is given away, listed or counted once such an intent is *overdue*.
 //!
 //! The intent of a group in one round *admits* the later groups in one round of the same process, which may be its children.
 //! Their intents then stand side by side, and are settled together.
@@ -59,7 +59,7 @@ use super::large_intents::{Large, LargeIntents};
 use crate::changes::entry::Entry;
 use crate::records::record::StoredRecord;
 use crate::records::slot_table::{HashedKey, found};
-use crate::{LocalKvStore, Lookup};
+use crate::{LocalKvStore, Lookup, ascending_slots};
 
 /// One search for abandoned transactions ends with the one with which it has so many keys.
 const ABANDONED_KEYS_MAX: usize = 4096;
@@ -271,6 +271,18 @@ impl LocalKvStore {
         let (hash, lists) = (self.hashed(key).hash, self.intents.lists.lock());
         let mut ballots = lists.by_key.ballots(hash).iter();
         ballots.any(|ballot| now.0.abs_diff(lists.by_ballot[ballot].begun_at.0) >= age_ms)
+    }
+
+    /// The slots in which a key has an overdue intent, in ascending order. Their keys must not be listed or counted.
+    pub fn overdue_slots(&self, now: UnixMs) -> Vec<Slot> {
+        if !self.intents.may_exist() || is_on(Mutation::OverdueKeyIsRead) {
+            return Vec::new();
+        }
+        let timeout_ms = self.commit_rules.commit_timeout_ms() / 2;
+        let lists = self.intents.lists.lock();
+        let overdue = lists.undecided().filter(|(_, intent)| intent.is_overdue(timeout_ms, now));
+        let keys = overdue.flat_map(|(_, intent)| intent.keys.names()).filter(|key| !is_commit_record(key));
+        ascending_slots(keys.map(Slot::of_key)).into_vec()
     }
 
     /// Whether each of these keys has an intent.

@@ -46,7 +46,8 @@ impl ConsistentHashingKvStore {
     /// asking the other replicas if a quorum lists the keys of these slots just as fast.
     pub async fn has_complete_copies(&self, slots: &[Slot]) -> bool {
         let replica = &self.replica;
-        if !slots.iter().all(|&slot| self.is_replica(slot)) {
+        let overdue = replica.store.overdue_slots(replica.wall.now());
+        if !slots.iter().all(|slot| self.is_replica(*slot) && overdue.binary_search(slot).is_err()) {
             return false;
         }
         let has_many_keys = || slots.iter().map(|&slot| replica.store.live_keys(slot)).sum::<usize>() > FEW_KEYS_MAX;
@@ -61,11 +62,14 @@ impl ConsistentHashingKvStore {
     pub fn count_keys(&self, database: Database) -> BoxedFuture<'_, Result<u64, QuorumError>> {
         Box::pin(async move {
             let quorum = self.quorum();
-            if quorum.stale_limit() > 1 {
-                let counted = self.count_by_quorum(database).await;
-                if counted.is_ok() || quorum.read > 1 {
-                    return counted;
-                }
+            if quorum.stale_limit() == 1
+                && let Ok(keys) = self.count_copies(database, &self.all_nodes()).await
+            {
+                return Ok(keys);
+            }
+            let counted = self.count_by_quorum(database).await;
+            if counted.is_ok() || quorum.read > 1 {
+                return counted;
             }
             self.count_copies(database, &self.all_nodes()).await
         })
@@ -131,11 +135,12 @@ impl ConsistentHashingKvStore {
                 return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
             }
             let request = PeerRequest::CountIn { alive: alive.clone(), database };
-            let replies = self.ask_others(&request, &alive).replies(patience).await;
-            let mut keys = match alive.contains(&self.replica.number) {
-                true => self.replica.count_keys_in(&alive, database),
-                false => 0,
-            };
+            let mut replies = self.ask_others(&request, &alive).replies(patience).await;
+            let replica = &self.replica;
+            if alive.contains(&replica.number) {
+                replies.insert(replica.number, Some(replica.count_keys_in(&alive, database, replica.wall.now())));
+            }
+            let mut keys = 0;
             unanswered = None;
             for (node, reply) in replies {
                 if let Some(PeerReply::Integer(count)) = reply {

@@ -11,6 +11,9 @@ use ringkv_peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRe
 
 use super::listing_attempts::ListingAttempts;
 use super::scan_pages::{ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered};
+use crate::coordinator::batch::convert::refusal_reason;
+use crate::coordinator::deadline::Deadline;
+use crate::coordinator::writes::deferral::wait_before_asking;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::replica::{FanOut, Patience};
 
@@ -84,28 +87,49 @@ impl ConsistentHashingKvStore {
     /// Too few replicas answer, or this node's operations stay paused for too long.
     pub fn scan_page(&self, range: ScanRange, count: usize) -> BoxedFuture<'_, Result<ScannedVersions, QuorumError>> {
         Box::pin(async move {
-            let (mut attempts, mut reason) = (ListingAttempts::new(self), None);
             if range.is_over() {
                 return Ok(ScannedVersions::default());
             }
-            let _permit = self.permit().await?;
-            while let Some((nodes, patience)) = attempts.next() {
-                self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
-                let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
-                let request_to = |nodes: &[NodeNumber]| {
-                    let ScanRange { from, until, database } = range;
-                    PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), database }
-                };
-                match self.collect(&nodes, &request_to(&nodes), patience).await {
-                    Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
-                    Err((node, why)) => {
-                        attempts.note_failure(node);
-                        reason = Some(format!("{}: {why}", self.name(node)));
-                    }
+            let mut deadline = Deadline::default();
+            let mut asked = 0;
+            loop {
+                if let Some(page) = self.try_scan_page(range, count).await? {
+                    return Ok(page);
+                }
+                if self.blocked_by_dead_nodes().is_some() || deadline.has_passed(self, []) {
+                    return Err(self.too_few_for_listing(Some("a transaction is undecided".to_owned())));
+                }
+                asked += 1;
+                wait_before_asking(asked, self.replica.config.request_timeout()).await;
+            }
+        })
+    }
+
+    /// As [`Self::scan_page`]. `None` if a transaction has to be settled first, since the page may lack its writes.
+    async fn try_scan_page(&self, range: ScanRange, count: usize) -> Result<Option<ScannedVersions>, QuorumError> {
+        let mut attempts = ListingAttempts::new(self);
+        let mut reason = None;
+        let _permit = self.permit().await?;
+        while let Some((nodes, patience)) = attempts.next() {
+            self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
+            let ScanRange { from, until, database } = range;
+            let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
+            let request = PeerScanRequest { from, end_slot: until, count, nodes: nodes.clone(), database };
+            match self.collect(&nodes, &request, patience).await {
+                Ok(parts) => return Ok(Some(self.merge_parts(parts, range, &nodes))),
+                Err((_, Some(PeerReply::Unstable(_)))) => return Ok(None),
+                Err((node, reply)) => {
+                    attempts.note_failure(node);
+                    let why = reply.as_ref().map_or_else(|| "does not answer".to_owned(), refusal_reason);
+                    reason = Some(format!("{}: {why}", self.name(node)));
                 }
             }
-            Err(QuorumError::TooFewForRead { answers: 0, needed: self.quorum().stale_limit(), reason })
-        })
+        }
+        Err(self.too_few_for_listing(reason))
+    }
+
+    fn too_few_for_listing(&self, reason: Option<String>) -> QuorumError {
+        QuorumError::TooFewForRead { answers: 0, needed: self.quorum().stale_limit(), reason }
     }
 
     /// Fails if too few replicas of `slot` are among `nodes`.
@@ -134,13 +158,13 @@ impl ConsistentHashingKvStore {
         merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)))
     }
 
-    /// Requests a whole page from each node. If one fails, returns it and the reason.
+    /// Requests a whole page from each node. If one fails, returns it and its reply.
     async fn collect(
         &self,
         nodes: &[NodeNumber],
         request: &PeerScanRequest,
         patience: Patience<'_>,
-    ) -> Result<Vec<PeerScanReply>, (NodeNumber, String)> {
+    ) -> Result<Vec<PeerScanReply>, (NodeNumber, Option<PeerReply>)> {
         let own = self.replica.number;
         let mut asked = FanOut::default();
         for &node in nodes.iter().filter(|&&node| node != own) {
@@ -152,15 +176,10 @@ impl ConsistentHashingKvStore {
         replies.extend(own_reply);
         // If this node asks only itself, no other task would get a turn.
         tokio::task::yield_now().await;
-        replies.into_iter().map(|(node, reply)| part_in(reply).map_err(|why| (node, why))).collect()
-    }
-}
-
-/// The page in a node's reply, or the reason why there is none.
-fn part_in(reply: Option<PeerReply>) -> Result<PeerScanReply, String> {
-    match reply {
-        Some(PeerReply::Scan(part)) => Ok(part),
-        Some(other) => Err(crate::coordinator::batch::convert::refusal_reason(&other)),
-        None => Err("does not answer".to_owned()),
+        let part_in = |(node, reply)| match reply {
+            Some(PeerReply::Scan(part)) => Ok(part),
+            other => Err((node, other)),
+        };
+        replies.into_iter().map(part_in).collect()
     }
 }

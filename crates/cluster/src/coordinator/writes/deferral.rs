@@ -30,7 +30,7 @@ pub(in crate::coordinator) fn pause(asked: u32, request_timeout: Duration) -> Du
 }
 
 /// Waits for [`pause`], without a timer if there is none.
-pub(super) async fn wait_before_asking(asked: u32, request_timeout: Duration) {
+pub(in crate::coordinator) async fn wait_before_asking(asked: u32, request_timeout: Duration) {
     let pause = pause(asked, request_timeout);
     if !pause.is_zero() {
         sleep(pause).await;

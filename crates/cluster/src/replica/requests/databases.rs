@@ -6,6 +6,7 @@ use ringkv_base::database::Database;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
+use ringkv_peer::PeerReply;
 
 use crate::replica::Replica;
 
@@ -16,9 +17,17 @@ impl Replica {
         self.topology.quorum.stale_limit() == 1 && self.syncing.count() == 0
     }
 
-    /// As `count_keys`, for one database.
-    pub(crate) fn count_keys_in(&self, alive: &[NodeNumber], database: Database) -> u64 {
-        self.counted_slots(alive).map(|slot| self.store.live_keys_in(slot, database) as u64).sum()
+    /// As `count_keys`, for one database. A slot with an overdue transaction makes the reply `Unstable`.
+    pub(crate) fn count_keys_in(&self, alive: &[NodeNumber], database: Database, now: UnixMs) -> PeerReply {
+        let overdue = self.store.overdue_slots(now);
+        let mut keys = 0;
+        for slot in self.counted_slots(alive) {
+            if overdue.binary_search(&slot).is_ok() {
+                return PeerReply::Unstable(Version::default());
+            }
+            keys += self.store.live_keys_in(slot, database) as u64;
+        }
+        PeerReply::Integer(keys)
     }
 
     /// How many databases the commands within an update may name. The basic ones are always among them, so a lower setting at

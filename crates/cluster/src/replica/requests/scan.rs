@@ -17,13 +17,14 @@ const REPLY_BYTES: usize = 1 << 20;
 
 impl Replica {
     /// Returns keys of this node's share from a position on: as many as requested, or as it finds in some milliseconds.
-    /// They count as read.
+    /// They count as read. A slot with an overdue transaction makes the reply `Unstable`.
     pub(crate) fn scan(&self, request: &PeerScanRequest, now: UnixMs) -> PeerReply {
         let share = self.share(&request.nodes);
         let flush_markers = self.store.applied_markers();
         let mut reply = PeerScanReply { flush_markers, stop: None, keys: Vec::new() };
         let (mut left, mut bytes) = (RECORDS_PER_CALL, 0);
         let first = request.from.slot();
+        let overdue = self.store.overdue_slots(now);
         for slot in (first.number()..request.end_slot).filter_map(Slot::new).filter(|&slot| share(slot)) {
             if self.syncing.contains(slot) {
                 return PeerReply::Syncing;
@@ -34,6 +35,9 @@ impl Replica {
             if is_enough && slot > first {
                 reply.stop = Some(ScanPosition::new(slot, 0));
                 break;
+            }
+            if overdue.binary_search(&slot).is_ok() {
+                return PeerReply::Unstable(Version::default());
             }
             let page = self.store.scan(slot, request.database, from, wanted, now);
             left = left.saturating_sub(page.scanned + RECORDS_PER_SLOT);
