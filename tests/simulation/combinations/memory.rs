@@ -80,7 +80,9 @@ pub(super) fn exceeds_margin(process: &ClusterNode, bytes: usize) -> bool {
 
 pub(super) fn check_margin(site: &Site, node: usize, process: &ClusterNode) {
     let memory = &process.local().memory;
-    let bytes = key_bytes(process) + memory.working_bytes();
+    // A result that waits for its acks is among the keys and in the reservation of its job, but exists only once.
+    let counted_twice = process.replica().working_memory.growth().pending().min(memory.working_bytes());
+    let bytes = key_bytes(process) + memory.working_bytes() - counted_twice;
     if exceeds_margin(process, bytes) {
         let working = memory.working_bytes();
         site.fail(format!("a node exceeds its margin:\nnode {node} has {bytes} bytes, {working} of them for work"));

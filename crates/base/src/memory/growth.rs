@@ -29,9 +29,10 @@ impl KeyGrowth {
         admits(room, self.pending.load(Relaxed), needed)
     }
 
-    /// Whether results are on their way to the store.
-    pub(super) fn is_pending(&self) -> bool {
-        self.pending.load(Relaxed) > 0
+    /// The bytes of the results that are on their way to the replicas.
+    #[must_use]
+    pub fn pending(&self) -> usize {
+        self.pending.load(Relaxed)
     }
 
     /// Notes an addition to the keys, for a node that goes by its resident memory.

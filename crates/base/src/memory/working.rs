@@ -419,7 +419,7 @@ impl Charge {
             if may_add && self.grow(room, Need { bytes, ..need }, need.bytes.saturating_mul(2) - bytes) {
                 break true;
             }
-            if running > room.minor_bytes() || !may_add && memory.growth().is_pending() {
+            if running > room.minor_bytes() || !may_add && memory.growth().pending() > 0 {
                 deadline = Instant::now() + PATIENCE;
             }
             // To give up while keys are being evicted would have cost them for nothing.
