@@ -214,6 +214,12 @@ impl LocalKvStore {
         f(self.slots[slot.as_usize()].lock().look_up(key, now))
     }
 
+    /// As [`Self::read`], but eviction does not take it for a use of the key.
+    pub fn read_without_use<T>(&self, slot: Slot, key: &[u8], now: UnixMs, f: impl FnOnce(Lookup<'_>) -> T) -> T {
+        let key = self.hashed(key);
+        f(self.slots[slot.as_usize()].lock().look_up_without_use(key, now))
+    }
+
     /// Stores a coordinator's new write; without a `value` it deletes. A write newer than the key's newest record is
     /// visible at once, and [`Self::revert`] can undo it until it is committed or read.
     pub fn write(&self, slot: Slot, record: Record<'_>, version: Version, now: UnixMs) -> WriteResult {

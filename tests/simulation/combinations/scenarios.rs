@@ -88,6 +88,13 @@ fn a_node_with_a_full_disk_needs_no_hints_to_tell_its_caches() {
 }
 
 #[test]
+fn a_catch_up_saves_no_keys_from_eviction() {
+    let features = "FiveNodes,MemoryLimit,EvictsAllKeys,ColdValues,SmallColdLimit,NoRoomForTombstones,Join,\
+        RollingRestart,Hang,Isolation,FullDisk,LostDisk,Cache,Backlog,Scripts";
+    assert_holds(features, 700_495..700_496);
+}
+
+#[test]
 fn a_node_without_room_keeps_no_cache_stale() {
     assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
 }

@@ -138,7 +138,7 @@ fn what_an_undecided_transaction_has_written_is_not_given_away() {
     begin(&store, v(10), &KEYS, false);
     assert!(are_promised(&store, v(10)));
     #[expect(clippy::redundant_closure_for_method_calls, reason = "the method is not general enough over lifetimes")]
-    let read = || store.read_decided(slot(KEYS[0]), KEYS[0], NOW, |lookup| lookup.version());
+    let read = || store.read_decided(slot(KEYS[0]), KEYS[0], true, NOW, |lookup| lookup.version());
     assert_eq!(read(), Ok(None), "it has written nothing yet");
     accept(&store, v(10));
     assert_eq!(read(), Err(v(10)));

@@ -472,7 +472,7 @@ impl LocalKvStore {
         found
     }
 
-    /// As [`Self::read`], for a caller that may copy the record to other nodes.
+    /// As [`Self::read`], for a caller that may copy the record to other nodes. Eviction notes the read if it `is_use`.
     ///
     /// # Errors
     /// The version of the record, if it depends on a transaction that may not be decided.
@@ -480,10 +480,11 @@ impl LocalKvStore {
         &self,
         slot: Slot,
         key: &[u8],
+        is_use: bool,
         now: UnixMs,
         f: impl FnOnce(Lookup<'_>) -> T,
     ) -> Result<T, Version> {
-        self.read_for(Purpose::Copy, true, slot, key, now, f)
+        self.read_for(Purpose::Copy, is_use, slot, key, now, f)
     }
 
     /// As [`Self::read_decided`], for a caller that relies on the record only if W replicas hold it, and copies it nowhere.

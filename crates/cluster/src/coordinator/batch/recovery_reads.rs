@@ -166,7 +166,7 @@ impl ConsistentHashingKvStore {
         let store = &self.replica.store;
         let found = match quorum.read {
             1 => Ok(store.read(slot, key, now, |lookup| copy_record(lookup, summary))),
-            _ => store.read_decided(slot, key, now, |lookup| copy_record(lookup, summary)),
+            _ => store.read_decided(slot, key, true, now, |lookup| copy_record(lookup, summary)),
         };
         match found {
             Ok(found @ (None | Some(ReadRecord { value: None, .. })))

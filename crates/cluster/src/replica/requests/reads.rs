@@ -33,9 +33,11 @@ impl Replica {
             return None;
         }
         if self.is_peer_syncing(from) && (trees == Trees::Whole || is_on(Mutation::SyncingNodeReadsUndecided)) {
-            return self.store.read(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
+            return self.store.read_without_use(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
         }
-        let read = self.store.read_decided(slot, key, now, |lookup| match lookup {
+        // Repairs ask for whole trees. If that were a use, a catch-up would save all keys of its node from eviction.
+        let is_use = trees != Trees::Whole;
+        let read = self.store.read_decided(slot, key, is_use, now, |lookup| match lookup {
             Lookup::Missing | Lookup::Tombstone { .. }
                 if !self.may_deny_keys() && trees != Trees::Whole && self.peer_has(from, Release::V0_7) =>
             {
@@ -64,7 +66,7 @@ impl Replica {
     /// As [`Self::read`], for a peer that catches up, whether this node is in sync or not.
     #[must_use = "the answer lacks it"]
     pub(crate) fn read_held(&self, slot: Slot, key: &[u8], now: UnixMs, out: &mut Vec<u8>) -> Option<LargeRecord> {
-        self.store.read(slot, key, now, |lookup| encode_lookup(lookup, Trees::Whole, out))
+        self.store.read_without_use(slot, key, now, |lookup| encode_lookup(lookup, Trees::Whole, out))
     }
 
     /// Appends the reply to a read that is brief for the keys that `marks` names.
@@ -127,7 +129,7 @@ impl Replica {
                     results.push_syncing();
                     continue;
                 }
-                let read = self.store.read_decided(slot, key, now, |lookup| match lookup {
+                let read = self.store.read_decided(slot, key, true, now, |lookup| match lookup {
                     // Only the reply for a single key can say that it is unsure.
                     Lookup::Missing | Lookup::Tombstone { .. } if !self.may_deny_keys() => results.push_omitted(),
                     Lookup::Missing => results.push_missing(),

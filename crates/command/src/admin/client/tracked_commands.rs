@@ -90,7 +90,7 @@ pub(crate) fn serve(
         // The read may go past this copy, which then does not change again.
         if context.batch.is_strict
             && server.replica.store.has_intents()
-            && let Err(withheld) = server.replica.store.read_decided(Slot::of_key(key), key, context.now, |_| ())
+            && let Err(withheld) = server.replica.store.read_decided(Slot::of_key(key), key, true, context.now, |_| ())
         {
             tracking.invalidate_when_readable(client.id, key, withheld);
         }

@@ -215,7 +215,7 @@ impl RdbStream {
             && elsewhere.len() < self.reads_max
             && let Some((key, version)) = self.listed.pop()
         {
-            let own = coordinator.replica.store.read_decided(Slot::of_key(&key), &key, now, |lookup| {
+            let own = coordinator.replica.store.read_decided(Slot::of_key(&key), &key, false, now, |lookup| {
                 let record = lookup.live().filter(|record| record.version() == version)?;
                 Some((record.expires_at(), record.to_value()?))
             });

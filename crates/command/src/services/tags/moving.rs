@@ -123,7 +123,7 @@ impl Mover<'_> {
         let replica = &self.server.replica;
         replica
             .store
-            .read_decided(Slot::of_key(key), key, replica.wall.now(), |lookup| lookup.live().is_some())
+            .read_decided(Slot::of_key(key), key, false, replica.wall.now(), |lookup| lookup.live().is_some())
             .unwrap_or(true)
     }
 
