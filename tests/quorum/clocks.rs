@@ -64,6 +64,52 @@ async fn a_node_whose_clock_is_wrong_goes_by_those_of_the_others() {
     }
 }
 
+/// Three nodes that correct their clocks as real ones do.
+fn three_correcting() -> Setup {
+    Setup { keeps_skews: false, ..Setup::new(3, (3, 2, 2)) }
+}
+
+/// Asserts that a lock which is taken at `first` is refused at `second` until it has nearly expired.
+async fn assert_one_holder(cluster: &TestCluster, first: usize, second: usize) {
+    let take = format!("SET lock:{first}:{second} v NX PX 1000");
+    assert_eq!(cluster.call(first, &take).await, ClientReply::value("+OK"));
+    cluster.sleep_ms(900).await;
+    assert_eq!(cluster.call(second, &take).await, ClientReply::nil(), "at {first} and {second}");
+    cluster.sleep_ms(200).await;
+    assert_eq!(cluster.call(second, &take).await, ClientReply::value("+OK"), "at {first} and {second}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn clocks_that_differ_by_seconds_give_no_lock_two_holders() {
+    for skews_ms in [[0, 0, 40_000], [0, 0, -40_000], [0, 0, 600], [0, 2_000, -3_000]] {
+        let cluster = three_correcting().skews_ms(&skews_ms).start().await;
+        for (first, second) in [(0, 2), (2, 0), (1, 2), (2, 1)] {
+            assert_one_holder(&cluster, first, second).await;
+        }
+        assert_eq!((clock_state(&cluster, 0), clock_state(&cluster, 2)), (ClockState::Right, ClockState::Off));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_time_stays_while_a_node_with_a_right_clock_is_away() {
+    let cluster = three_correcting().skews_ms(&[0, 0, -40_000]).start().await;
+    cluster.crash(1);
+    cluster.sleep_ms(90_000).await;
+    assert_eq!((clock_state(&cluster, 0), clock_state(&cluster, 2)), (ClockState::Right, ClockState::Off));
+    assert_one_holder(&cluster, 2, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_link_corrects_no_steady_clock() {
+    let cluster = three_correcting().with(|config| config.request_timeout_ms = 2_000).skews_ms(&[0, 20, -20]).build();
+    cluster.delay(0, &[1, 2], 900);
+    cluster.indices().for_each(|node| cluster.start(node));
+    for _ in 0..50 {
+        cluster.sleep_ms(100).await;
+        assert!(cluster.indices().all(|node| clock_state(&cluster, node) == ClockState::Right));
+    }
+}
+
 /// The janitor deletes what has expired. By a clock that is wrong for a moment that would be everything.
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_ahead_expires_no_key() {

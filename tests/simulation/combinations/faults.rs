@@ -126,7 +126,7 @@ async fn strike(site: &Site, fault: Feature, node: usize, rng: &mut SeededRng) {
                 cluster.delay(other, &[node], delay_ms);
             }
         }
-        Feature::ClockJump => cluster.set_skew_ms(node, rng.pick(&[-3_600_000, -200, 200, 3_600_000])),
+        Feature::ClockJump => cluster.set_skew_ms(node, rng.pick(&[-3_600_000, -40_000, -200, 200, 2_000, 3_600_000])),
         Feature::SlowDisk => cluster.set_disk_hangs(node, true),
         _ => return fill_disk(site, node, duration_ms + 2000).await,
     }

@@ -123,6 +123,7 @@ impl Plan {
             without_log: server.save.clone(),
             other_settings: server,
             allowance_bytes_min: Some(ALLOWANCE_BYTES),
+            keeps_skews: false,
             snapshot_part_bytes: SNAPSHOT_PART_BYTES,
             ..setup
         }

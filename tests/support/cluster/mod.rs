@@ -93,6 +93,7 @@ pub(crate) struct TestCluster {
     part_keys: &'static [usize],
     large_value_bytes: usize,
     allowance_bytes_min: Option<usize>,
+    keeps_skews: bool,
     snapshot_part_bytes: u64,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
@@ -145,6 +146,9 @@ impl TestCluster {
         process.replica().limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);
         if let Some(bytes) = self.allowance_bytes_min {
             process.local().memory.set_allowance_min(bytes);
+        }
+        if self.keeps_skews {
+            process.replica().tolerate_clock_drift();
         }
         let instance = Arc::downgrade(&process.instance);
         let refuses_writes = *self.refusing.lock().unwrap() == Some(node);

@@ -34,6 +34,9 @@ pub(crate) struct Setup {
     pub(crate) snapshot_part_bytes: u64,
     /// How far each node's clock is off, in milliseconds.
     pub(crate) skews_ms: Vec<i64>,
+    /// Whether nodes keep a clock that is off by less than `max_clock_drift_ms`. Real nodes correct it, which would hide
+    /// a write whose order depends on the clocks.
+    pub(crate) keeps_skews: bool,
     /// Nodes that act as the release before this one.
     pub(crate) old_release: BTreeSet<usize>,
     pub(crate) fast_paths: FastPaths,
@@ -79,6 +82,7 @@ impl Setup {
             allowance_bytes_min: None,
             snapshot_part_bytes: PART_BYTES,
             skews_ms,
+            keeps_skews: true,
             old_release: BTreeSet::new(),
             fast_paths: FastPaths::ALL,
             executor: |commands| Arc::new(commands),
@@ -183,6 +187,7 @@ impl Setup {
             refusing: Mutex::new(self.refusing),
             part_keys: self.part_keys,
             allowance_bytes_min: self.allowance_bytes_min,
+            keeps_skews: self.keeps_skews,
             snapshot_part_bytes: self.snapshot_part_bytes,
             large_value_bytes: self.large_value_bytes,
             nodes: Mutex::new(nodes),

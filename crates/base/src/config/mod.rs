@@ -96,8 +96,8 @@ pub struct ClusterConfig {
     /// After how many milliseconds a request to other nodes times out. Keep it well above the slowest round trip that is
     /// still healthy; it is the longest that clients wait. 10 to 600000; 1000 by default.
     pub request_timeout_ms: u64,
-    /// How many milliseconds a machine's clock may be off from that of most nodes. A node whose clock is further off
-    /// uses theirs. Keep it above what time synchronisation lets happen. 1 to 86400000; 60000 by default.
+    /// How many milliseconds clocks may be apart and still form a majority, by whose time keys expire. Keep it above
+    /// what time synchronisation lets happen. 1 to 86400000; 60000 by default.
     pub max_clock_drift_ms: u64,
     /// For how many milliseconds a node that has restarted empty waits for enough peers to catch up from, before it goes
     /// on with those that it reached. 0 waits for ever, which is safest. 0 to 86400000; 30000 by default.

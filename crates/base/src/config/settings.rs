@@ -313,8 +313,8 @@ rows! {
     virtual_nodes, Number::of(&VIRTUAL_NODES), effect(Shared);
     /// How long a node waits for a reply from another node.
     request_timeout_ms, Number::of(&REQUEST_TIMEOUT_MS), effect(Shared);
-    /// How far a machine's clock may differ from that of the majority. Beyond that, the node uses the majority's time
-    /// until its clock is corrected, and says so in its log and in `ringkv status`.
+    /// How far clocks may be apart and still form a majority. A node whose clock differs from the majority's time by
+    /// more than this or 250 ms uses that time, and says so in its log and in `ringkv status`.
     max_clock_drift_ms, Number::of(&MAX_CLOCK_DRIFT_MS), effect(Shared);
     /// How long a restarted node waits for enough others to copy from; 0 is no limit.
     sync_timeout_ms, Number::of(&SYNC_TIMEOUT_MS), effect(Inherited);

@@ -67,12 +67,6 @@ impl AgreedClock {
         }
     }
 
-    /// How far the machine's clock may be off, in milliseconds.
-    #[must_use]
-    pub fn limit_ms(&self) -> u64 {
-        self.limit.load(Ordering::Relaxed) / 1000
-    }
-
     /// Changes how far the machine's clock may be off.
     pub fn set_limit_ms(&self, limit_ms: u64) {
         self.limit.store(limit_ms.saturating_mul(1000), Ordering::Relaxed);
@@ -176,12 +170,17 @@ fn since_boot_at(simulated: Option<&SimulatedClock>, at: Instant) -> u64 {
 
 /// The time that more than half of `clocks` agree on within `limit_ms`, if there is one. If they are split evenly, it is the time
 /// agreed on `before`, while half of them still show that: one of two clocks was set, and it is unknown which.
+///
+/// Of two middle clocks it is the earlier one, so that all nodes choose the same. While fewer clocks than `members` are known, it is
+/// the one that is nearer to `before`, so that the time does not step because a node is away.
 #[must_use]
-pub fn majority_time(clocks: &[UnixMs], before: Option<UnixMs>, limit_ms: u64) -> Option<UnixMs> {
+pub fn majority_time(clocks: &[UnixMs], members: usize, before: Option<UnixMs>, limit_ms: u64) -> Option<UnixMs> {
     let mut clocks = clocks.to_vec();
     clocks.sort_unstable();
     let near = |time: UnixMs| clocks.iter().copied().filter(move |clock| clock.0.abs_diff(time.0) <= limit_ms);
-    let median = *clocks.get(clocks.len().checked_sub(1)? / 2)?;
+    let middle = &clocks[clocks.len().checked_sub(1)? / 2..=clocks.len() / 2];
+    let preferred = before.filter(|_| clocks.len() < members).unwrap_or(middle[0]);
+    let median = *middle.iter().min_by_key(|clock| clock.0.abs_diff(preferred.0))?;
     if 2 * near(median).count() > clocks.len() {
         return Some(median);
     }
@@ -202,7 +201,7 @@ mod tests {
 
     fn agreed_on(clocks: &[u64], before: Option<u64>) -> Option<u64> {
         let clocks: Vec<UnixMs> = clocks.iter().copied().map(UnixMs).collect();
-        majority_time(&clocks, before.map(UnixMs), LIMIT_MS).map(|time| time.0)
+        majority_time(&clocks, clocks.len(), before.map(UnixMs), LIMIT_MS).map(|time| time.0)
     }
 
     #[test]
@@ -224,6 +223,13 @@ mod tests {
         }
         assert_eq!(agreed_on(&[T - HOUR_MS, T + HOUR_MS], Some(T)), None, "nobody shows it any more");
         assert_eq!(agreed_on(&[T, T, T + HOUR_MS, T + HOUR_MS], Some(T + HOUR_MS)), Some(T + HOUR_MS));
+    }
+
+    #[test]
+    fn of_two_middle_clocks_the_earlier_one_counts_unless_a_member_is_away() {
+        let [slow, right] = [T - 900, T].map(UnixMs);
+        let agreed_by = |members| majority_time(&[right, slow], members, Some(right), LIMIT_MS);
+        assert_eq!([2, 3].map(agreed_by), [Some(slow), Some(right)]);
     }
 
     /// A machine's clock that shows T, and the node's.

@@ -299,7 +299,7 @@ impl Replica {
     pub(crate) fn reconfigure(&self, config: ClusterConfig) {
         self.store.set_commit_timeout_ms(u64::from(COMMIT_TIMEOUTS) * config.request_timeout_ms);
         self.promise_pauses.set_timeout(&config);
-        self.clocks.set_limit_ms(config.max_clock_drift_ms);
+        self.clocks.set_drift_ms(config.max_clock_drift_ms);
         self.config.replace(config);
     }
 

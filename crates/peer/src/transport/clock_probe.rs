@@ -106,6 +106,12 @@ impl ClockFilter {
         let offset = |(best, last): (&ClockSample, &ClockSample)| best.theirs_at(last.at).0.wrapping_sub(last.ours.0);
         best.zip(self.samples.front()).map_or(0, |samples| offset(samples).cast_signed())
     }
+
+    /// The offset, or 0 if it is within the round trip. A slow reply must not make a node correct a clock that is right.
+    pub(crate) fn proven_offset_ms(&self) -> i64 {
+        let offset_ms = self.offset_ms();
+        if offset_ms.unsigned_abs() > millis(self.round_trip()) { offset_ms } else { 0 }
+    }
 }
 
 /// Measures the peer's clock at most once a second for as long as its connection lasts.
@@ -201,6 +207,15 @@ mod tests {
         assert_eq!(bench.sample(1, (3, 0), 2), 3);
         assert_eq!(bench.sample(2, (-80, 0), 180), 3);
         assert_eq!(bench.sample(3, (4, 0), 2), 4, "the newest of equals");
+    }
+
+    #[test]
+    fn a_slow_reply_proves_no_small_offset() {
+        for (theirs_ms, proven) in [(450, 0), (-900, 0), (901, 901), (-40_000, -40_000)] {
+            let mut bench = Bench::new();
+            bench.sample(0, (theirs_ms, 0), 900);
+            assert_eq!(bench.filter.proven_offset_ms(), proven);
+        }
     }
 
     #[test]

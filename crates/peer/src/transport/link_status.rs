@@ -152,7 +152,7 @@ impl LinkStatusCell {
             let mut history = self.history.lock();
             history.since = Instant::now();
             history.clock = ClockFilter::new(clock);
-            history.clock.offset_ms()
+            history.clock.proven_offset_ms()
         };
         let previous = self.packed_state.swap(hello_reply.incarnation.get() | UP, Ordering::AcqRel);
         debug_assert_eq!(previous, 0, "a link rises once");
@@ -195,7 +195,7 @@ impl LinkStatusCell {
         let offset_ms = {
             let mut history = self.history.lock();
             history.clock.add(sample);
-            history.clock.offset_ms()
+            history.clock.proven_offset_ms()
         };
         self.node.clock_measured(self.peer, offset_ms);
     }

@@ -36,19 +36,25 @@ impl Replica {
         ClockStatus { state, off_by_ms: measurements.off_by_ms, hybrid_ahead_ms }
     }
 
+    /// Uses the machine's clock while it is within `max_clock_drift_ms` of the agreed time. Tests need that to show that the order of
+    /// writes depends on no clock.
+    pub fn tolerate_clock_drift(&self) {
+        self.clocks.tolerate_any_drift();
+    }
+
     pub(crate) fn are_clocks_disputed(&self) -> bool {
         self.clocks.are_disputed(&self.clocks.measurements.lock())
     }
 
     pub(crate) fn record_clock_offset(&self, peer: NodeNumber, offset_ms: i64) {
         self.clocks.record_offset(peer, offset_ms);
+        self.compare_clocks();
         self.check_peer_drift(peer, offset_ms);
-        self.log_clock_state();
     }
 
     /// Forgets the clocks of peers that were not measured lately. Call regularly.
     pub(crate) fn compare_clocks(&self) {
-        self.clocks.compare();
+        self.clocks.compare(self.topology.members().len());
         self.log_clock_state();
     }
 
@@ -93,8 +99,8 @@ impl Replica {
             }
             ClockState::Right => tracing::warn!(%node, machine_clock, off_by_ms, "the clocks are right again"),
             ClockState::Off => tracing::warn!(
-                %node, machine_clock, others_clock, off_by_ms, limit_ms,
-                "this machine's clock is off by more than max_clock_drift_ms, so this node goes by those of most nodes; \
+                %node, machine_clock, others_clock, off_by_ms,
+                "this machine's clock is off, so this node goes by those of most nodes; \
                  set it right, for example by 'chronyc makestep'"
             ),
             ClockState::Disputed => tracing::warn!(

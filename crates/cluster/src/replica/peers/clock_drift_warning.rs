@@ -1,7 +1,7 @@
 //! Decides when to warn about a peer's clock: early, and only once.
 //!
-//! Beyond `max_clock_drift_ms` a clock is not used any more. So the
-//! operator must be warned well before, and the log must not fill up while a clock drifts around the threshold.
+//! Beyond `max_clock_drift_ms` a clock no longer counts toward a majority. So the operator must be warned well before,
+//! and the log must not fill up while a clock drifts around the threshold.
 
 /// Whether a warning is active for a clock that is off by `offset_ms`. It begins above half of the limit, and ends
 /// below three eighths of it.

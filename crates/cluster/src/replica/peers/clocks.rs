@@ -11,6 +11,7 @@
 //! right at all, the node keeps the time that was last agreed on.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -23,6 +24,10 @@ use tokio::time::Instant;
 const EARLIEST: UnixMs = UnixMs(1_577_836_800_000);
 /// The year 2262: Linux accepts no later time.
 const LATEST: UnixMs = UnixMs(9_223_372_036_854);
+
+/// How far a machine's clock may be from the agreed time. A lock can have two holders for so long. Synchronised clocks stay
+/// well within it, so that they are used as they are.
+const TOLERANCE_MS: u64 = 250;
 
 /// This long after its start a node has measured the clocks of all reachable nodes.
 const STARTUP_GRACE: Duration = Duration::from_secs(5);
@@ -69,6 +74,10 @@ pub struct ClockStatus {
 pub(in crate::replica) struct Clocks {
     pub(in crate::replica) agreed: Arc<AgreedClock>,
     pub(in crate::replica) measurements: Mutex<Measurements>,
+    /// Clocks agree if they are no further apart, in milliseconds.
+    drift_ms: AtomicU64,
+    /// [`TOLERANCE_MS`], except in tests.
+    tolerance_ms: AtomicU64,
 }
 
 /// The measured clocks, each as what it showed when this process began, so that they can be compared.
@@ -85,12 +94,24 @@ pub(in crate::replica) struct Measurements {
 }
 
 impl Clocks {
-    pub(in crate::replica) fn new(machine: WallClock, limit_ms: u64) -> Self {
-        Self { agreed: Arc::new(AgreedClock::new(machine, limit_ms)), measurements: Mutex::default() }
+    pub(in crate::replica) fn new(machine: WallClock, drift_ms: u64) -> Self {
+        Self {
+            agreed: Arc::new(AgreedClock::new(machine, drift_ms.min(TOLERANCE_MS))),
+            measurements: Mutex::default(),
+            drift_ms: drift_ms.into(),
+            tolerance_ms: TOLERANCE_MS.into(),
+        }
     }
 
-    pub(in crate::replica) fn set_limit_ms(&self, limit_ms: u64) {
-        self.agreed.set_limit_ms(limit_ms);
+    pub(in crate::replica) fn set_drift_ms(&self, drift_ms: u64) {
+        self.drift_ms.store(drift_ms, Ordering::Relaxed);
+        self.agreed.set_limit_ms(drift_ms.min(self.tolerance_ms.load(Ordering::Relaxed)));
+    }
+
+    /// Lets the machine's clock be as far off as clocks may be apart.
+    pub(super) fn tolerate_any_drift(&self) {
+        self.tolerance_ms.store(u64::MAX, Ordering::Relaxed);
+        self.set_drift_ms(self.drift_ms.load(Ordering::Relaxed));
     }
 
     /// The clock that this node uses.
@@ -112,25 +133,25 @@ impl Clocks {
         self.agreed.last_step()
     }
 
-    /// Records that a peer's clock is ahead of the machine's by `offset_ms`, and updates the agreed time.
+    /// Records that a peer's clock is ahead of the machine's by `offset_ms`.
     pub(super) fn record_offset(&self, peer: NodeNumber, offset_ms: i64) {
         let theirs = UnixMs(self.system_now().0.saturating_add_signed(offset_ms));
         match self.plausible_at_origin(theirs) {
             Some(clock) => self.measurements.lock().peers.insert(peer, (clock, Instant::now())),
             None => self.measurements.lock().peers.remove(&peer),
         };
-        self.compare();
     }
 
-    /// Updates the agreed time from the clocks that were measured lately.
-    pub(in crate::replica) fn compare(&self) {
+    /// Updates the agreed time from the clocks that were measured lately, in a cluster of so many `members`.
+    pub(in crate::replica) fn compare(&self, members: usize) {
         let mut measurements = self.measurements.lock();
         measurements.peers.retain(|_, (_, measured_at)| measured_at.elapsed() < MEASUREMENT_TTL);
         let (peers, ours) =
             (measurements.peers.values().map(|(clock, _)| *clock), self.plausible_at_origin(self.system_now()));
         let clocks: Vec<UnixMs> = peers.chain(ours).collect();
+        let drift_ms = self.drift_ms.load(Ordering::Relaxed);
         measurements.agreed_time = match (measurements.has_peer_clock(), ours) {
-            (true, _) => majority_time(&clocks, measurements.agreed_time, self.agreed.limit_ms()),
+            (true, _) => majority_time(&clocks, members, measurements.agreed_time, drift_ms),
             (false, Some(_)) => None,
             (false, None) => measurements.agreed_time,
         };
