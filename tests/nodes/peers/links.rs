@@ -84,6 +84,8 @@ fn the_clients_behind_a_broken_link_are_listed_unblocked_and_closed() {
     let (mut asker, mut worker) = (cluster.node(0).client(), cluster.node(1).client());
     let Reply::Integer(id) = worker.ask(&["CLIENT", "ID"]) else { panic!("no id") };
     worker.send(command(&["BRPOP", "jobs", "0"]));
+    let mut observer = cluster.node(1).client();
+    wait_until("the worker waits", || observer.ask(&["INFO", "clients"]).text().contains("blocked_clients:1"));
     cluster.links.as_ref().unwrap().cut(0, 1);
     wait_until("the link is down", || asker.ask(&["INFO", "ring"]).text().contains("health=down"));
 
