@@ -44,9 +44,8 @@ NOT_RUN = {
 }
 # These pages kill nodes and finally stop the cluster, so they come last.
 TUTORIAL = ("README.md", "docs/getting-started.md")
-# Besides its ports, the cluster differs from cluster.toml in two timeouts: a busy machine must not make a node look dead, and the
-# restart after two nodes have died should not take half a minute.
-SETTINGS = {"request_timeout_ms": 2000, "sync_timeout_ms": 2000}
+# Besides its ports, the cluster differs from cluster.toml in one timeout: a busy machine must not make a node look dead.
+SETTINGS = {"request_timeout_ms": 2000}
 NODE_PORTS = (7001, 7002, 7003)
 SENTINEL_PORTS = (27001, 27002, 27003)
 PORTS = NODE_PORTS + SENTINEL_PORTS

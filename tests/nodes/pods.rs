@@ -123,8 +123,6 @@ fn the_members_follow_the_number_of_pods() {
 fn pods_with_empty_volumes_wait_for_the_one_with_the_data() {
     require!(Openssl);
     let set = StatefulSet::new();
-    let config = fs::read_to_string(set.path("cluster.toml")).unwrap();
-    fs::write(set.path("cluster.toml"), config.replace("[cluster]", "[cluster]\nsync_timeout_ms = 200")).unwrap();
     let mut pods = [0, 1, 2].map(|pod| set.spawn("run", pod));
     set.wait_for_members(3);
     assert_eq!(pods[2].client().ask(&["SET", "key", "kept"]), Reply::ok());
@@ -135,7 +133,7 @@ fn pods_with_empty_volumes_wait_for_the_one_with_the_data() {
         fs::remove_dir_all(set.path(&format!("volume-{pod}"))).unwrap();
         pods[pod] = set.spawn("run", pod);
     }
-    wait_until("the pods wait", || pods[..2].iter().all(|pod| pod.log().contains("no node that answers has data")));
+    wait_until("the pods wait", || pods[..2].iter().all(|pod| pod.log().contains("this node waits for")));
     assert!(pods[0].client().ask(&["SET", "key", "lost"]).text().starts_with("NOQUORUM"));
     pods[2] = set.spawn("run", 2);
     set.wait_for_members(3);

@@ -5,6 +5,7 @@ use ringkv::disk::SimulatedDirectory;
 use ringkv::record::Record;
 
 use super::*;
+use crate::support::cluster::members::recover;
 
 #[tokio::test(start_paused = true)]
 async fn the_first_start_of_a_cluster_takes_no_time() {
@@ -74,24 +75,25 @@ async fn a_catch_up_fetches_the_records_of_many_slots_in_one_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_cannot_catch_up_goes_on_after_the_sync_timeout_with_what_it_reached() {
-    let cluster = three().with(|config| config.sync_timeout_ms = 3_000).start().await;
+async fn a_node_that_cannot_catch_up_waits_until_the_missing_one_is_declared_dead() {
+    let cluster = three().start().await;
     assert!(cluster.set(0, "k", "v").await.is_done());
     cluster.crash(0);
-    let began = Instant::now();
     cluster.start(1);
+    cluster.sleep_ms(2 * cluster.config.sync_timeout_ms).await;
+    assert!(cluster.is_syncing(1));
 
-    cluster.wait_until("it goes on", |cluster| !cluster.is_syncing(1)).await;
+    cluster.request(2, &recover(&[0])).await.unwrap();
+    cluster.wait_until("it goes on", |cluster| !cluster.is_syncing(1) && cluster.state().is_stable()).await;
 
-    assert!(began.elapsed() >= Duration::from_secs(3));
-    assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
+    assert_eq!(cluster.get(1, "k").await, ClientReply::value("v"));
+    assert!(cluster.set(1, "k", "w").await.is_done());
 }
 
 /// Node 2 dials the empty nodes long before they can dial it, so they know of its cluster and cannot fetch from it yet.
 #[tokio::test(start_paused = true)]
-async fn nodes_that_wait_for_data_wait_until_they_have_fetched_them() {
-    let setup = three().with(|config| (config.sync_timeout_ms, config.waits_for_data) = (200, true));
-    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+async fn empty_nodes_wait_until_they_have_fetched_the_data() {
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..three() }.start().await;
     assert!(cluster.set(2, "k", "v").await.is_done());
     cluster.sleep_ms(1_000).await;
     for node in [0, 1] {
@@ -183,36 +185,6 @@ async fn a_node_that_cannot_take_what_the_others_hold_does_not_count() {
 
     assert!(cluster.is_syncing(2));
     assert_eq!(cluster.get(1, "k").await, ClientReply::value("v"));
-}
-
-/// Fetching all of node 0 takes far longer than the sync timeout. Meanwhile node 1 must not give up node 2, which alone has the
-/// last write and is out of reach for a moment only.
-#[tokio::test(start_paused = true)]
-async fn the_sync_timeout_does_not_run_while_records_are_fetched() {
-    let cluster = Setup::new(3, (3, 2, 2)).with(|config| config.sync_timeout_ms = 1_000).start().await;
-    let writes = (0..3_000).map(|number| write(&format!("k{number}"), Some("v"))).collect();
-    assert!(cluster.batch(0, writes).await.iter().all(ClientReply::is_done));
-    cluster.isolate(0);
-    cluster.until_unlinked(0).await;
-    assert!(cluster.set(1, "k", "v").await.is_done());
-    cluster.network.heal_all();
-    cluster.until_linked().await;
-    for (from, to) in [(0, 1), (1, 0)] {
-        cluster.network.set_delay(index(from), index(to), Duration::from_millis(50));
-    }
-    cluster.network.cut(index(1), index(2));
-    cluster.start(1);
-    let began = Instant::now();
-    let fetched = |cluster: &TestCluster| cluster.node(1).local().repairs.sync_progress().records_fetched;
-    cluster.wait_until("it has the records of node 0", |cluster| fetched(cluster) >= 3_000).await;
-    assert!(began.elapsed() > Duration::from_secs(1));
-    cluster.sleep_ms(300).await;
-    assert!(cluster.is_syncing(1));
-
-    cluster.network.heal_all();
-    cluster.until_in_sync().await;
-
-    assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -68,8 +68,8 @@ async fn until_caught_up(cluster: &TestCluster, node: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_room_is_not_ready_until_it_has_fetched_what_it_declined() {
-    let cluster = with_declined_writes(setup(3, (3, 2, 1)).with(|config| config.sync_timeout_ms = 2000)).await;
-    cluster.sleep_ms(2 * cluster.config.sync_timeout_ms).await;
+    let cluster = with_declined_writes(setup(3, (3, 2, 1))).await;
+    cluster.sleep_ms(4_000).await;
     assert!(ask(&cluster, FULL, "READY").await.starts_with("-LOADING"));
     assert_readable(&cluster, FULL).await;
     for node in cluster.indices() {

@@ -9,7 +9,7 @@ use ringkv::mutation::Mutation;
 use ringkv::record::Record;
 use tokio::time::timeout;
 
-use crate::support::cluster::{ClientReply, Setup, TestCluster, index, slot, write};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, slot, write};
 use crate::support::rng::SeededRng;
 
 /// The scenario that fails if this rule is broken.
@@ -58,24 +58,6 @@ async fn until_tombstones_are_gone(cluster: &TestCluster) {
         assert!(cluster.elapsed_ms() < began + 60_000);
         cluster.sleep_ms(500).await;
     }
-}
-
-/// Each node that ends its wait is news to the others, but no reason for them to wait anew.
-#[tokio::test(start_paused = true)]
-async fn after_a_restart_of_all_but_one_the_others_wait_for_one_timeout() {
-    let setup = Setup::new(4, (4, 3, 2)).with(|config| config.sync_timeout_ms = 3_000);
-    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
-    set(&cluster, "k", "v").await;
-    cluster.indices().for_each(|node| cluster.stop(node));
-    // Node 1 has fetched all sooner than the others, and so ends its wait while they are in theirs.
-    cluster.network.cut(index(2), index(3));
-    (1..4).for_each(|node| cluster.start(node));
-    cluster.sleep_ms(1_500).await;
-    cluster.network.heal_all();
-    cluster.wait_until("the first one counts", |cluster| !cluster.is_syncing(1)).await;
-    assert!(cluster.is_syncing(2) && cluster.is_syncing(3));
-    cluster.sleep_ms(2_900).await;
-    assert!(!cluster.is_syncing(2) && !cluster.is_syncing(3));
 }
 
 /// The write is on nodes 0 and 1. Node 1 loses it, and node 0 is syncing when the others ask.

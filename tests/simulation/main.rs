@@ -29,6 +29,7 @@ mod fault_injector;
 mod field_scenarios;
 mod fixed_scenarios;
 mod heavy_neighbours;
+mod intact_log_scenarios;
 mod jobs;
 mod large_transaction_scenarios;
 mod ledger_scenarios;

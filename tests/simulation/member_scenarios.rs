@@ -125,7 +125,7 @@ async fn a_node_copies_from_a_process_that_has_raised_its_incarnation_since_thei
     assert_placed(&cluster, Some("v"));
 }
 
-/// The others do not wait for it either: this cluster has no `sync_timeout_ms`.
+/// The others do not wait for it either.
 #[tokio::test(start_paused = true)]
 async fn a_first_node_that_has_served_alone_with_a_new_disk_overwrites_nothing() {
     let cluster = grown_from_one().await;

@@ -49,6 +49,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::LogRemovedTooEarly
         | Mutation::IncarnationNotSynced
         | Mutation::RefusedWritesAreLogged => &["disks that always sync"],
+        Mutation::UnsyncedLogIsIntact | Mutation::CeilingIsNotRaised | Mutation::WriteOvertakesOwnIntent => {
+            &["disks that stand in"]
+        }
         Mutation::SwitchBeforeLastWrites | Mutation::SwitchWithoutDraining | Mutation::UncommittedStaysBehind => {
             &["members with few copies"]
         }

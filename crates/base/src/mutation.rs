@@ -399,6 +399,12 @@ mutations! {
     EventsIgnoreOwnQuorum,
     /// A node that has loaded its directory counts without catching up.
     DiskCountsAtOnce,
+    /// A log passes for intact although replies have not waited for its syncs.
+    UnsyncedLogIsIntact,
+    /// The ceiling in an intact log stays below the promises.
+    CeilingIsNotRaised,
+    /// The writes of a transaction leave their proposer before its intent is synced.
+    WriteOvertakesOwnIntent,
     /// A node that is syncing does not show what it has loaded.
     SyncingHoldNothing,
     /// With `appendfsync always`, replies do not wait for the disk.

@@ -149,13 +149,7 @@ fn without_the_secret_a_refusal_reveals_nothing_else() {
 
 #[test]
 fn nodes_that_were_configured_differently_name_the_difference_in_both_logs_and_share_nothing() {
-    let base = Layout {
-        nodes: 2,
-        replication_factor: 2,
-        write_quorum: 1,
-        settings: "sync_timeout_ms = 200".to_owned(),
-        ..Layout::of(2)
-    };
+    let base = Layout { nodes: 2, replication_factor: 2, write_quorum: 1, ..Layout::of(2) };
     let more = |line: &str| Layout { settings: format!("{}\n{line}", base.settings), ..base.clone() };
     let others = [
         (more("name = \"another\""), "cluster differs"),
@@ -173,11 +167,11 @@ fn nodes_that_were_configured_differently_name_the_difference_in_both_logs_and_s
         std::fs::write(&cluster.config, other.text(&cluster.ports)).unwrap();
         cluster.spawn(1);
         for index in [0, 1] {
-            cluster.wait_ready(index, 0);
             wait_until(difference, || cluster.node(index).log().contains(difference));
             assert!(!cluster.node(index).log().contains("known to one alone"), "the secret is in the log");
         }
-        assert_eq!(cluster.node(0).client().ask(&["SET", "key", "value"]), Reply::ok(), "{difference}");
+        let written = cluster.node(0).client().ask(&["SET", "key", "value"]);
+        assert!(written.text().starts_with("NOQUORUM"), "{difference}: {written:?}");
         assert_ne!(cluster.node(1).client().ask(&["GET", "key"]), Reply::bulk("value"), "{difference}");
         assert_eq!(cluster.node(1).info("keys_held").as_deref(), Some("0"), "{difference}");
     }

@@ -18,11 +18,6 @@ fn old_node(cluster: &Cluster, index: usize) -> FakePeer {
     })
 }
 
-/// Three nodes that soon stop waiting for a replica that is down.
-fn impatient() -> Layout {
-    Layout { settings: "sync_timeout_ms = 100".to_owned(), ..Layout::of(3) }
-}
-
 fn wait_until_refused(cluster: &Cluster, index: usize, names: &str) {
     wait_until("the refusal", || cluster.node(index).info("unsupported_nodes").as_deref() == Some(names));
 }
@@ -33,7 +28,7 @@ fn is_ready(cluster: &Cluster, index: usize) -> bool {
 
 #[test]
 fn a_node_beside_old_members_is_not_ready_until_they_are_upgraded() {
-    let mut cluster = Cluster::configure(impatient());
+    let mut cluster = Cluster::configure(Layout::of(3));
     let old = [old_node(&cluster, 1), old_node(&cluster, 2)];
     cluster.spawn(0);
     wait_until_refused(&cluster, 0, "node-2 node-3");
@@ -54,7 +49,9 @@ fn a_node_beside_old_members_is_not_ready_until_they_are_upgraded() {
 
 #[test]
 fn a_cluster_that_serves_goes_on_beside_an_old_member_also_after_a_restart() {
-    let mut cluster = Cluster::start(&impatient());
+    let data = tempfile::tempdir().unwrap();
+    let server = format!("dir = \"{}\"", data.path().display());
+    let mut cluster = Cluster::start(&Layout { server, ..Layout::of(3) });
     cluster.kill(2);
     let _old = old_node(&cluster, 2);
     for index in [0, 1] {

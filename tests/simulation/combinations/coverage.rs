@@ -47,7 +47,8 @@ const EXCEPTED_SETTINGS: &[(&str, &[&str])] = &[
         "it only paces or places the work, and the themes of members draw it",
         &["virtual_nodes", "move_rate", "request_timeout_ms", "max_clock_drift_ms", "hint_ttl_ms"],
     ),
-    ("other values give up a promise that the judges check", &["sync_timeout_ms", "anti_entropy_interval_ms"]),
+    ("other values give up a promise that the judges check", &["anti_entropy_interval_ms"]),
+    ("it only repeats a warning", &["sync_timeout_ms"]),
 ];
 
 /// The commands of `ringkv` that the search draws.

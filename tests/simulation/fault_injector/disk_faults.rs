@@ -1,9 +1,15 @@
 //! The faults of nodes with disks. None loses more than `appendfsync` allows, so all checks have to hold.
 
+use std::sync::Arc;
+
 use ringkv::config::AppendFsync;
 use ringkv::disk::SimulatedDirectory;
 
 use super::FaultInjector;
+use crate::scenario::skew_ms;
+use crate::simulation::Simulation;
+use crate::support::cluster::index;
+use crate::support::rng::SeededRng;
 
 impl FaultInjector {
     /// Cuts the power of one node and starts it again.
@@ -29,6 +35,14 @@ impl FaultInjector {
         }
         self.heal();
         self.cluster().indices().for_each(|node| self.start_node(node));
+    }
+
+    /// Runs [`fail_with_only_witness`], unless that is under way.
+    pub(crate) fn lose_two_in_turn(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+        if self.tasks.is_empty() {
+            self.tasks.spawn(fail_with_only_witness(Arc::clone(&self.simulation), self.rng.fork()));
+        }
     }
 
     pub(crate) fn begin_snapshots(&mut self) {
@@ -92,5 +106,58 @@ impl FaultInjector {
         let seed = self.rng.next();
         self.log(format!("cut the power of {node}"));
         self.cluster().cut_power(node, seed);
+    }
+}
+
+/// A node reaches only one other, the witness, while its clock jumps and its disk may hang. It loses power, perhaps with all others, and
+/// serves again while the witness is away. Then the witness returns with what only it has.
+async fn fail_with_only_witness(simulation: Arc<Simulation>, mut rng: SeededRng) {
+    let cluster = &simulation.cluster;
+    let log = |text| simulation.history.log(text);
+    let mut others: Vec<_> = cluster.indices().collect();
+    let [node, witness] = [(); 2].map(|()| others.swap_remove(rng.index(others.len())));
+    let hangs = rng.happens(70);
+    log(format!("{node} and {witness} reach only each other; the disk of {node} hangs: {hangs}"));
+    for &other in &others {
+        cluster.network.cut(index(node), index(other));
+        cluster.network.cut(index(witness), index(other));
+    }
+    cluster.set_disk_hangs(node, hangs);
+    cluster.set_skew_ms(node, skew_ms(&mut rng, simulation.scenario.skew_ms_max));
+    wake_clients(&simulation, &mut rng, 1).await;
+
+    let mut restarted = vec![node];
+    if rng.happens(30) {
+        restarted.extend(others);
+    }
+    let is_witness_down = rng.happens(50);
+    log(format!("{restarted:?} lose power and start; {witness} is away, and down: {is_witness_down}"));
+    cluster.network.heal_all();
+    cluster.isolate(witness);
+    if is_witness_down {
+        cluster.cut_power(witness, rng.next());
+    }
+    for &other in &restarted {
+        cluster.cut_power(other, rng.next());
+    }
+    cluster.set_disk_hangs(node, false);
+    cluster.set_skew_ms(node, skew_ms(&mut rng, simulation.scenario.skew_ms_max));
+    restarted.iter().for_each(|&other| cluster.start(other));
+    cluster.sleep_ms(2 * cluster.config.request_timeout_ms).await;
+    wake_clients(&simulation, &mut rng, 2).await;
+
+    log(format!("{witness} returns"));
+    cluster.network.heal_all();
+    if is_witness_down {
+        cluster.start(witness);
+    }
+    cluster.until_in_sync().await;
+    wake_clients(&simulation, &mut rng, 2).await;
+}
+
+async fn wake_clients(simulation: &Simulation, rng: &mut SeededRng, times: usize) {
+    for _ in 0..times {
+        simulation.client_wakeup.notify_waiters();
+        tokio::time::sleep(rng.millis(30..150)).await;
     }
 }

@@ -32,8 +32,28 @@ const ALWAYS: Theme = Theme {
     disks: Some(AppendFsync::Always),
 };
 
-pub(super) static DISK_THEMES: [Theme; 6] = [
+const STAND_IN: Theme = Theme {
+    name: "disks that stand in for a replica that is away",
+    clusters: &[(3, (3, 2, 2)), (3, (3, 2, 2)), (4, (3, 2, 2))],
+    keys: 4..8,
+    // The faults wake the clients, so that few requests meet a cluster without a quorum.
+    request_intervals_ms: &[3_000],
+    mix: Mix { flushes: 1, updates: 70, ..MIX },
+    fault_intervals_ms: &[300],
+    wakeup_percent: 0,
+    fault_groups: &[(100, &[FaultInjector::lose_two_in_turn])],
+    ..ALWAYS
+};
+
+pub(super) static DISK_THEMES: [Theme; 8] = [
     ALWAYS,
+    STAND_IN,
+    Theme {
+        name: "disks that stand in, and transfers",
+        clusters: &[(3, (3, 2, 2)), (3, (3, 2, 2)), (5, (3, 2, 2))],
+        mix: Mix { flushes: 0, updates: 70, transfers: 80, ..MIX },
+        ..STAND_IN
+    },
     Theme {
         name: "disks and transfers across power cuts",
         clusters: &[(1, (1, 1, 1)), (3, (3, 2, 2)), (3, (3, 2, 2)), (3, (3, 2, 1)), (5, (3, 2, 2))],

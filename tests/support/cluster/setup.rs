@@ -64,7 +64,6 @@ impl Setup {
             read_quorum: Some(r),
             virtual_nodes: 16,
             request_timeout_ms: 200,
-            sync_timeout_ms: 0,
             read_repair_chance: 0.0,
             nodes: (0..nodes.into()).map(config_of).collect(),
             ..ClusterConfig::single_node()

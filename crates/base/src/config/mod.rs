@@ -99,12 +99,9 @@ pub struct ClusterConfig {
     /// How many milliseconds clocks may be apart and still form a majority, by whose time keys expire. Keep it above
     /// what time synchronisation lets happen. 1 to 86400000; 60000 by default.
     pub max_clock_drift_ms: u64,
-    /// For how many milliseconds a node that has restarted empty waits for enough peers to catch up from, before it goes
-    /// on with those that it reached. 0 waits for ever, which is safest. 0 to 86400000; 30000 by default.
+    /// After how many milliseconds a node that cannot catch up warns again, and names the nodes that it waits for.
+    /// With 0 it warns once. 0 to 86400000; 30000 by default.
     pub sync_timeout_ms: u64,
-    /// Whether that time has no limit while the node has fetched from nobody with data of the cluster. It is set for pods, whose volumes may
-    /// be lost without an operator's doing.
-    pub waits_for_data: bool,
     /// For how many milliseconds a coordinator keeps a hint for a replica that missed a write. More leaves less to
     /// anti-entropy after an absence; tombstones are kept at least as long. 1000 to 86400000; 600000 by default.
     pub hint_ttl_ms: u64,
@@ -203,7 +200,6 @@ impl ClusterConfig {
             zones: VecMap::new(),
             hash_tags: HashTags::default(),
             move_rate: defaults::MOVE_RATE,
-            waits_for_data: false,
             maxmemory_policy: MaxmemoryPolicy::default(),
             users: Vec::new(),
             acl_pubsub_default: AclPubsubDefault::default(),
@@ -282,7 +278,7 @@ impl ClusterConfig {
         Duration::from_millis(self.hint_ttl_ms) + self.max_clock_drift()
     }
 
-    /// [`Self::sync_timeout_ms`] as a duration; `None` waits for ever.
+    /// [`Self::sync_timeout_ms`] as a duration; `None` for 0.
     #[must_use]
     pub fn sync_timeout(&self) -> Option<Duration> {
         (self.sync_timeout_ms > 0).then(|| Duration::from_millis(self.sync_timeout_ms))

@@ -19,7 +19,7 @@ pub const VIRTUAL_NODES: NumericSetting = NumericSetting::new("virtual_nodes", 1
 pub const REQUEST_TIMEOUT_MS: NumericSetting = NumericSetting::new("request_timeout_ms", 10, 600_000);
 /// `max_clock_drift_ms`: up to a day.
 pub const MAX_CLOCK_DRIFT_MS: NumericSetting = NumericSetting::new("max_clock_drift_ms", 1, 86_400_000);
-/// `sync_timeout_ms`: up to a day; 0 waits for ever.
+/// `sync_timeout_ms`: up to a day; 0 warns once.
 pub const SYNC_TIMEOUT_MS: NumericSetting = NumericSetting::new("sync_timeout_ms", 0, 86_400_000);
 /// `hint_ttl_ms`: from longer than any request takes up to a day.
 pub const HINT_TTL_MS: NumericSetting = NumericSetting::new("hint_ttl_ms", 1000, 86_400_000);

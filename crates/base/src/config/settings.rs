@@ -316,7 +316,7 @@ rows! {
     /// How far clocks may be apart and still form a majority. A node whose clock differs from the majority's time by
     /// more than this or 250 ms uses that time, and says so in its log and in `ringkv status`.
     max_clock_drift_ms, Number::of(&MAX_CLOCK_DRIFT_MS), effect(Shared);
-    /// How long a restarted node waits for enough others to copy from; 0 is no limit.
+    /// After how long a node that cannot catch up repeats its warning; 0 is never. It waits in any case.
     sync_timeout_ms, Number::of(&SYNC_TIMEOUT_MS), effect(Inherited);
     /// How long a write is kept for a replica that missed it. Tombstones that cannot be dropped early are kept at least
     /// as long.

@@ -89,9 +89,7 @@ fn spawn_companion(pod: Pod) -> io::Result<oneshot::Sender<()>> {
 
 fn as_founder(pod: &Pod) -> Result<ServeOptions, Failure> {
     // The file has its address.
-    let mut options = ServeArguments { bind: None, port: None, ..pod.serve.clone() }.options(Some(&pod.config))?;
-    options.cluster.waits_for_data = true;
-    Ok(options)
+    ServeArguments { bind: None, port: None, ..pod.serve.clone() }.options(Some(&pod.config))
 }
 
 fn as_member(pod: &Pod, zone: Option<String>) -> Result<ServeOptions, Failure> {

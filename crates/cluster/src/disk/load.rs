@@ -21,6 +21,7 @@ use super::block::{Block, BlockReader};
 use super::entry_reader::{Item, ReadError, read_entries};
 use super::header::{FileName, Header, Identity, LogEnd, Origin};
 use super::spill::LoadLimit;
+use super::voucher::CEILING_NODE;
 use super::{Directory, OpenError};
 
 /// What a directory held besides the contents of the store.
@@ -234,7 +235,7 @@ impl Loader<'_> {
                     }
                     if !is_own || is_valid && !self.has_gap {
                         let known = self.loaded.positions.get_or_insert_default(node);
-                        *known = position.max(*known);
+                        *known = if node == CEILING_NODE { position } else { position.max(*known) };
                     }
                 }
                 Item::Entry(entry, end) if self.limit.as_ref().is_some_and(LoadLimit::wants_stubs) => {

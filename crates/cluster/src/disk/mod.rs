@@ -4,7 +4,8 @@
 //! then writes a snapshot, after which older files go. A second one only appends, whenever a reply waits. Sessions
 //! see only [`Disk`], which says how far the log is written and synced, and whether the disk is well.
 //!
-//! What a node loads does not make it count toward a quorum. It catches up like a node without a disk, only sooner.
+//! What a node loads does not make it count toward a quorum. It catches up like a node without a disk, only sooner,
+//! and with one replica less if its log is intact.
 //! `docs/internals/disk.md` has the rules and the format.
 
 mod block;
@@ -20,6 +21,7 @@ mod simulated;
 mod snapshot;
 mod spill;
 mod state;
+mod voucher;
 mod write_waits;
 mod writer;
 
@@ -33,6 +35,7 @@ pub use redis_files::warn_of_redis_files;
 pub use ringkv_base::util::file::File;
 pub use simulated::SimulatedDirectory;
 pub use state::{Disk, DiskStatus, Health};
+pub(crate) use voucher::Author;
 pub(crate) use writer::NodeState;
 pub use writer::Writer;
 

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use super::load::Loaded;
 use super::log::Log;
 use super::schedule::log_room;
+use super::voucher::Voucher;
 use super::write_waits::WriteWaits;
 
 /// From this much unwritten data on, replies wait for the disk, so that clients write no faster than it does.
@@ -87,6 +88,7 @@ pub struct Disk {
     /// Locked during system calls, so no session waits for it.
     pub(super) log: Mutex<Log>,
     pub(super) write_waits: WriteWaits,
+    pub(super) voucher: Voucher,
     /// Never locked during a system call.
     shared: Mutex<Shared>,
     /// Wakes the disk's thread.
@@ -178,6 +180,7 @@ impl Disk {
             loaded,
             log: Mutex::default(),
             write_waits: WriteWaits::default(),
+            voucher: Voucher::default(),
             work: Condvar::new(),
             log_work: Condvar::new(),
             changed: Notify::new(),
@@ -193,9 +196,11 @@ impl Disk {
 
     /// Changes settings. A log that is turned on begins with a snapshot.
     pub fn configure(&self, change: impl FnOnce(&mut DiskConfig)) {
-        self.request(|shared| {
-            change(&mut shared.config);
-            self.is_always.store(shared.config.appendfsync == AppendFsync::Always, Ordering::SeqCst);
+        self.configure_with_voucher(change, |config| {
+            self.request(|shared| {
+                self.is_always.store(config.appendfsync == AppendFsync::Always, Ordering::SeqCst);
+                shared.config = config;
+            });
         });
     }
 

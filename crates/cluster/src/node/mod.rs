@@ -156,6 +156,7 @@ impl Node {
 
     /// Lets the writer do what is due. It blocks. Returns whether there is more to do at once.
     pub fn write_to_disk(&self, writer: &mut Writer) -> bool {
+        self.replica.update_voucher();
         writer.step(&self.state_for_disk())
     }
 
@@ -164,6 +165,7 @@ impl Node {
     /// # Errors
     /// Why the snapshot could not be written.
     pub fn close_disk(&self, mut writer: Writer) -> Result<(), String> {
+        self.replica.set_last_voucher();
         writer.stop(&self.state_for_disk())
     }
 

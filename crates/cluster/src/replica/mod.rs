@@ -234,7 +234,10 @@ impl Replica {
         self.restore_promises(loaded.newest.hlc(), now);
         // The disk has records, but not their entries.
         self.store.ledger.forget_up_to(loaded.newest.hlc());
-        if loaded.newest != Version::default() && !is_on(Mutation::SyncingHoldNothing) {
+        let ceiling = loaded.intact_ceiling(self.topology.epoch);
+        self.syncing.set_intact_ceiling(ceiling);
+        // An intact log without records says something too, so peers have to check whether it is outdated.
+        if (loaded.newest != Version::default() || ceiling.is_some()) && !is_on(Mutation::SyncingHoldNothing) {
             self.syncing.set_loaded();
         }
         if loaded.newest != Version::default() && is_on(Mutation::DiskCountsAtOnce) {
@@ -273,6 +276,7 @@ impl Replica {
 
     fn restart_syncing(&self, topology: &Topology) {
         self.syncing.restart(Slot::all().filter(|&slot| self.shares(topology, slot)));
+        self.distrust_log();
     }
 
     /// The slots that this node keeps together with others, by the topology that is in force when they are visited.

@@ -183,7 +183,7 @@ impl Journal {
     }
 
     /// Makes replies wait until all changes so far are on disk.
-    pub(crate) fn require_sync(&self) {
+    pub fn require_sync(&self) {
         self.required.fetch_max(self.appended(), Ordering::SeqCst);
     }
 

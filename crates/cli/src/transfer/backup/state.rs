@@ -134,7 +134,7 @@ mod tests {
         ("cached scripts", "Server.scripts"),
         (
             BOOKKEEPING,
-            "ClusterConfig.waits_for_data ClusterState.epoch ClusterState.switched_at ClusterState.clock ClusterState.next_number \
+            "ClusterState.epoch ClusterState.switched_at ClusterState.clock ClusterState.next_number \
              ClusterState.settings ClusterState.change ClusterState.leavers ClusterState.was_cancelled ClusterState.former_tags \
              Settings.tag_changes RuntimeConfig.changing RuntimeConfig.restore_lock SharedTable:NamedTable<T> Server.node \
              Server.updates Server.runtime_config Server.clients Server.pause Server.shutdown Server.rejected_peers Server.sentinel \

@@ -60,7 +60,7 @@ use forwarding::batch_results::{BatchResults, OwnResults, Resolution};
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
 use forwarding::scripts::ForwardedScripts;
-use one_round::{MissedKeys, Overlaps, RoundDeadlines};
+use one_round::{Departures, MissedKeys, Overlaps, RoundDeadlines};
 use proposer::key_limit::KEYS_IN_FLIGHT_MAX;
 use proposer::queue::{KeyQueues, UpdateGroup};
 use proposer::queued_update::{QueuedUpdate, ReplyTo};
@@ -99,6 +99,7 @@ pub struct UpdateEngine {
     round_sizes: BatchSizes,
     round_is_scheduled: Notify,
     round_deadlines: RoundDeadlines,
+    departures: Departures,
     missed_keys: MissedKeys,
     overlaps: Overlaps,
     waves: Mutex<Waves<QueuedUpdate>>,
@@ -129,6 +130,7 @@ impl UpdateEngine {
             round_sizes: BatchSizes::default(),
             round_is_scheduled: Notify::new(),
             round_deadlines: RoundDeadlines::default(),
+            departures: Departures::default(),
             missed_keys: MissedKeys::default(),
             overlaps: Overlaps::default(),
             waves: Mutex::default(),

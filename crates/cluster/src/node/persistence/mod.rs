@@ -220,9 +220,10 @@ impl Persistence {
         }
     }
 
-    /// The largest version that was loaded, if any was.
+    /// The largest version that was loaded, if the directory has held anything to rely on.
     pub(super) fn loaded_up_to(&self) -> Option<Version> {
-        Some(self.disk.as_ref()?.loaded.newest).filter(|&newest| newest != Version::default())
+        let newest = self.disk.as_ref()?.loaded.newest;
+        (newest != Version::default() || self.replica.syncing.is_loaded()).then_some(newest)
     }
 
     /// Whether `peer` has had its say about what this node has loaded, or a catch-up has ended without it.

@@ -83,6 +83,7 @@ impl LogReports<'_> {
             if report.yours <= disk.position_of(self.node.replica.number) || is_on(Mutation::OldDirectoryIsBelieved) {
                 continue;
             }
+            self.node.replica.distrust_log();
             disk.note_discard();
             let (peer, kept_in) = (self.node.replica.topology.name(node), disk.set_aside());
             tracing::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");

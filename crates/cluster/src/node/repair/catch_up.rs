@@ -3,7 +3,7 @@
 //!
 //! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It asks a replica
 //! which slots have records, compares their lists of versions, and fetches only what is missing or older
-//! here (`fetch/mod.rs`).
+//! here (`fetch/mod.rs`). It waits for as long as the rule does not hold, since no time proves that a write is not missing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,26 +52,10 @@ async fn catch_up(local: &Arc<Node>, peers: &Arc<dyn NodeCommunicator>) {
     let began = Instant::now();
     let mut state = CatchUpState::new(local, Arc::clone(peers));
     state.wait_for_writes_in_flight(began).await;
-    let timeout = replica.config.sync_timeout();
-    let (mut awaits_data, mut is_reported) = (replica.config.waits_for_data, false);
     while replica.syncing.count() > 0 {
-        awaits_data = awaits_data && state.has_no_data();
-        if awaits_data && !is_reported && timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
-            is_reported = true;
-            tracing::warn!(
-                "no node that answers has data, so this one waits for the others, which may have them; start those, \
-                 with empty volumes if theirs are lost"
-            );
-        }
-        let awaits_upgrade = replica.awaited_upgrade().is_some();
-        let changed = !awaits_upgrade && state.round().await;
-        // A node that waits to be registered is refused by replicas that are there.
-        if awaits_data || awaits_upgrade || replica.topology.is_paused() || replica.declines_values() {
-            state.progress_at = Instant::now();
-        } else if replica.syncing.count() > 0 && timeout.is_some_and(|timeout| state.progress_at.elapsed() >= timeout) {
-            state.give_up_waiting();
-        }
+        let changed = replica.awaited_upgrade().is_none() && state.round().await;
         if !changed && replica.syncing.count() > 0 {
+            state.report_wait();
             // Woken early when a link comes up.
             let _ = timeout_at(Instant::now() + RETRY, replica.cluster_changed.notified()).await;
         }
@@ -110,9 +94,8 @@ struct CatchUpState {
     round: u32,
     /// The members that are not waited for: an operator has declared them dead, or they hold nothing of this cluster.
     lost: Vec<NodeNumber>,
-    /// When a replica last showed a slot for the first time. Large stores take long, so the timeout runs from then on.
-    /// That a replica ends its own wait is no progress: the waits of the nodes would add up.
-    progress_at: Instant,
+    /// The nodes that the log last named as awaited, and when.
+    last_report: Option<(String, Instant)>,
     fetcher: Fetcher,
 }
 
@@ -125,7 +108,7 @@ impl CatchUpState {
             open_slots: BTreeMap::new(),
             round: 0,
             lost: Vec::new(),
-            progress_at: Instant::now(),
+            last_report: None,
             fetcher: Fetcher::new(Arc::clone(local), Arc::clone(&peers), Purpose::CatchUp),
             local: Arc::clone(local),
             replica: Arc::clone(replica),
@@ -192,7 +175,7 @@ impl CatchUpState {
             }
             changed |= self.fetch_from(node).await;
         }
-        changed
+        self.rely_on_log() || changed
     }
 
     /// Merges what is still needed from `node`. Returns whether anything new was learned.
@@ -205,13 +188,12 @@ impl CatchUpState {
             return false;
         }
         let Some((overview, incarnation)) = self.fetcher.fetch_overview(node).await else { return false };
-        let now = Instant::now();
         let mut changed = false;
         let mut to_list = Vec::new();
         for slot in wanted {
             match overview.content_of(slot) {
-                SlotContent::Empty => changed |= self.record(slot, node, FetchResult::Merged(0), now),
-                SlotContent::Syncing => changed |= self.record(slot, node, FetchResult::Syncing(incarnation), now),
+                SlotContent::Empty => changed |= self.record(slot, node, FetchResult::Merged(0)),
+                SlotContent::Syncing => changed |= self.record(slot, node, FetchResult::Syncing(incarnation)),
                 SlotContent::Withheld => {}
                 SlotContent::Records => to_list.push(slot),
             }
@@ -226,7 +208,9 @@ impl CatchUpState {
             SourceState::Merged => false,
             SourceState::Unfetched => true,
             SourceState::Syncing(_) => {
-                self.round.is_multiple_of(REPEAT_ROUNDS) || !self.others(slot).contains(&SourceState::Unfetched)
+                self.round.is_multiple_of(REPEAT_ROUNDS)
+                    || !self.replica.syncing.has_forgotten(slot)
+                    || !self.others(slot).contains(&SourceState::Unfetched)
             }
         }
     }
@@ -243,7 +227,7 @@ impl CatchUpState {
         while !rest.is_empty() && self.peers.link_state(node) == LinkState::Up {
             let results = self.fetcher.fetch_slots(node, rest.iter().copied(), Some(Instant::now() + PORTION)).await;
             for (&(slot, _), &result) in rest.iter().zip(&results) {
-                changed |= self.record(slot, node, result, Instant::now());
+                changed |= self.record(slot, node, result);
             }
             rest = &rest[results.len()..];
         }
@@ -251,7 +235,7 @@ impl CatchUpState {
     }
 
     /// Notes what `node` has shown of `slot`. Returns whether that is new.
-    fn record(&mut self, slot: Slot, node: NodeNumber, result: FetchResult, now: Instant) -> bool {
+    fn record(&mut self, slot: Slot, node: NodeNumber, result: FetchResult) -> bool {
         let source = match result {
             FetchResult::Merged(_) => SourceState::Merged,
             FetchResult::Syncing(incarnation) => self.still_syncing(slot, node, incarnation),
@@ -259,9 +243,6 @@ impl CatchUpState {
         };
         let before = std::mem::replace(self.source(slot, node), source);
         self.check_in_sync(slot);
-        if before == SourceState::Unfetched {
-            self.progress_at = now;
-        }
         std::mem::discriminant(&before) != std::mem::discriminant(&source)
     }
 
@@ -276,25 +257,57 @@ impl CatchUpState {
         }
     }
 
-    /// Whether this node has neither loaded data nor fetched from a node that may have some. Such nodes would serve an empty
-    /// cluster, and their writes would then keep out the node that has the data. A handshake with that node is not enough: it may
-    /// have dialled this one, whose own link comes up later.
-    fn has_no_data(&self) -> bool {
-        !self.replica.syncing.is_loaded()
-            && self.replica.syncing.has_forgotten_any()
-            && self.local.repairs.sync_progress().records_fetched == 0
-            && !self.sources.contains(&SourceState::Merged)
+    fn is_away(&self, node: NodeNumber) -> bool {
+        node != self.replica.number && self.peers.link_state(node) == LinkState::Down && !self.lost.contains(&node)
     }
 
-    /// Marks all slots as in sync: too few nodes were reachable for too long.
-    fn give_up_waiting(&self) {
-        let slots: Vec<Slot> = self.replica.syncing.iter().collect();
-        tracing::warn!(
-            slots = slots.len(),
-            "not all replicas could be reached within sync_timeout_ms; writes that only they hold will be missed until they return"
-        );
+    /// Lets an intact log stand in for a replica that is away. Returns whether it does so for further slots.
+    ///
+    /// Other replicas with data have to agree that the directory is not outdated, since nobody is asked that afterwards.
+    fn rely_on_log(&self) -> bool {
+        let replica = &self.replica;
+        let Some(ceiling) = replica.syncing.intact_ceiling() else { return false };
+        let is_witness = |&node: &NodeNumber| {
+            node != replica.number
+                && self.peers.link_state(node) == LinkState::Up
+                && self.local.persistence.is_directory_checked_with(node)
+                && !replica.was_peer_empty(node)
+        };
+        let witnesses: Vec<_> = replica.topology.numbers().filter(is_witness).collect();
+        let away: Vec<_> = replica.topology.numbers().filter(|&node| self.is_away(node)).collect();
+        let witnesses_min = usize::from(replica.topology.quorum.catch_up_quorum() - 1).max(1);
+        let may_rely = |&slot: &Slot| {
+            let replicas = replica.topology.replicas(slot);
+            replica.syncing.has_forgotten(slot)
+                && replicas.iter().any(|node| away.contains(node))
+                && replicas.iter().filter(|node| witnesses.contains(node)).count() >= witnesses_min
+        };
+        let slots: Vec<Slot> = replica.syncing.iter().filter(may_rely).collect();
+        if slots.is_empty() {
+            return false;
+        }
+        tracing::info!(slots = slots.len(), "the log is intact, so it stands in for a replica that is away");
+        replica.rely_on_log(&slots, ceiling);
         for slot in slots {
-            self.replica.syncing.set_in_sync(slot);
+            self.check_in_sync(slot);
+        }
+        true
+    }
+
+    /// Logs for which nodes this one waits, when these are others than before and once in each `sync_timeout`.
+    fn report_wait(&mut self) {
+        let replica = &self.replica;
+        let is_needed = |node| replica.shared_with(node).iter().any(|&slot| replica.syncing.contains(slot));
+        let awaited = replica.topology.numbers().filter(|&node| self.is_away(node) && is_needed(node));
+        let names = awaited.map(|node| replica.topology.name(node)).collect::<Vec<_>>().join(",");
+        let interval = replica.config.sync_timeout().unwrap_or(Duration::MAX);
+        let is_known = |(reported, at): &(String, Instant)| *reported == names && at.elapsed() < interval;
+        if !names.is_empty() && !self.last_report.as_ref().is_some_and(is_known) {
+            tracing::warn!(
+                "this node waits for {names}, which may have writes that no other node has; start them, or if they \
+                 are lost for good, go on with `ringkv recover --dead {names}`"
+            );
+            self.last_report = Some((names, Instant::now()));
         }
     }
 

@@ -5,13 +5,14 @@
 //! merged the records of so many other replicas that no acknowledged write can be missing.
 //!
 //! A running node that knows that it misses writes *falls behind*, and its slots are syncing again. But it has
-//! *forgotten* nothing that it has acknowledged, so its records still serve as those of one replica in a catch-up.
+//! *forgotten* nothing that it has acknowledged, so its records still serve as those of one replica in a catch-up. So do
+//! those of an intact log (`disk/voucher.rs`) if a replica is away.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use ringkv_base::ring::{SLOT_COUNT, Slot};
-use ringkv_base::version::Incarnation;
+use ringkv_base::version::{Hlc, Incarnation};
 use ringkv_peer::SyncState;
 use tokio::sync::Notify;
 
@@ -39,7 +40,7 @@ pub(crate) struct SyncingSpan {
 }
 
 /// Whether a slot is in sync: merged from `needed` other replicas (N-W+1: every write quorum includes one of them), or
-/// from all others, those included that are syncing. This node's own disk counts for nothing: it may lack its end.
+/// from all others, those included that are syncing. This node is not among the `sources`.
 ///
 /// The latter needs a moment at which all the others were syncing. That each was syncing at some time proves nothing:
 /// before one restarted, another may have caught up from it. `needed` may exceed the number of others (W = 1); then all
@@ -120,6 +121,8 @@ pub struct SyncingSlots {
     has_restarted: AtomicBool,
     /// Whether the node started with data from its disk.
     is_loaded: bool,
+    /// The ceiling of the promises of earlier processes, while the log that was loaded may be taken for intact.
+    intact_ceiling: Mutex<Option<Hlc>>,
     /// Whether the node has fallen behind since its catch-up began, which therefore proves nothing. It is locked for each
     /// change of the slots.
     has_setback: Mutex<bool>,
@@ -137,6 +140,7 @@ impl SyncingSlots {
             count_at_start: AtomicUsize::new(slots.len()),
             has_restarted: AtomicBool::new(false),
             is_loaded: false,
+            intact_ceiling: Mutex::default(),
             has_setback: Mutex::new(false),
             setbacks: Notify::new(),
         }
@@ -220,6 +224,20 @@ impl SyncingSlots {
 
     pub(crate) fn is_loaded(&self) -> bool {
         self.is_loaded
+    }
+
+    pub(crate) fn intact_ceiling(&self) -> Option<Hlc> {
+        *self.intact_ceiling.lock()
+    }
+
+    pub(crate) fn set_intact_ceiling(&self, ceiling: Option<Hlc>) {
+        *self.intact_ceiling.lock() = ceiling;
+    }
+
+    /// Notes that `slot` has all that this node has acknowledged. It stays syncing.
+    pub(crate) fn set_remembered(&self, slot: Slot) {
+        let _changing = self.has_setback.lock();
+        self.forgotten.remove(slot);
     }
 
     /// The sync state of this node. While it is [`SyncState::Empty`] no slot has ever counted.

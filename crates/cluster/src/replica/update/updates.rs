@@ -187,6 +187,9 @@ impl Replica {
             return Err(PeerReply::Promised(ballot));
         }
         self.assert_clock_has_reached(ballot);
+        if let Some(disk) = &self.log {
+            disk.raise_ceiling(ballot.hlc());
+        }
         match self.store.prepare(slot, key, (ballot, force), now, f) {
             PrepareResult::Granted(shown) => {
                 // Looked at after the promise, which keeps an earlier decision from raising the fence.

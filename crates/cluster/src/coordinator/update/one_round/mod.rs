@@ -9,6 +9,7 @@
 
 mod computation;
 mod deadlines;
+mod departures;
 mod group;
 mod missed_keys;
 mod open_rounds;
@@ -32,6 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::UpdateEngine;
 
 pub(super) use deadlines::RoundDeadlines;
+pub(super) use departures::Departures;
 pub(super) use missed_keys::MissedKeys;
 pub(super) use overlap::{Overlaps, SentGroup};
 pub(super) use start::{next_groups, schedule};

@@ -74,18 +74,17 @@ impl OpenRound {
         }
     }
 
-    /// Lets the round act once something rare has happened. This takes a task.
-    #[cold]
-    pub(super) fn after(
+    /// Lets the round act once something has happened that is no response. This takes a task.
+    pub(super) fn after<T>(
         self: &Arc<Self>,
-        event: impl Future<Output = ()> + Send + 'static,
-        act: impl FnOnce(&mut Round, Step<'_>) + Send + 'static,
+        event: impl Future<Output = T> + Send + 'static,
+        act: impl FnOnce(&mut Round, Step<'_>, T) + Send + 'static,
     ) {
         let open = Arc::clone(self);
         tokio::spawn(task::boxed(async move {
-            event.await;
+            let outcome = event.await;
             if let Some(engine) = open.engine.upgrade() {
-                open.step(&engine, act);
+                open.step(&engine, |round, step| act(round, step, outcome));
             }
         }));
     }
@@ -97,7 +96,7 @@ impl ResponseHandler for OpenRound {
         let threads = &engine.coordinator.node.threads;
         let receive = move |round: &mut Round, step: Step<'_>| round.receive(step, number, &response);
         threads.on_any(|| match threads.has_any() && self.group_count > READER_GROUPS_MAX {
-            true => self.after(std::future::ready(()), receive),
+            true => self.after(std::future::ready(()), move |round, step, ()| receive(round, step)),
             false => self.step(&engine, receive),
         });
     }

@@ -154,6 +154,14 @@ impl Peers {
         }
     }
 
+    /// Gives up the first messages in place of [`Self::send`], so that no peer has any of the groups.
+    #[cold]
+    pub(super) fn drop_unsent(&mut self, groups: &mut [Group]) {
+        for &(place, vote) in self.all.iter().flat_map(|peer| &peer.votes) {
+            groups[place].votes[vote] = Vote::Absent;
+        }
+    }
+
     #[inline]
     fn ask(&mut self, step: Step<'_>, peer: usize, request: Request, message: PeerMessage) {
         let number = self.in_flight.len();

@@ -33,7 +33,7 @@ use crate::coordinator::update::transaction::distributed::DistributedWrites;
 use crate::coordinator::update::transaction::parts::LargeAttempt;
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
-use crate::coordinator::{Completion, Keys, UpdateEngine};
+use crate::coordinator::{Completion, Keys, Outcome, QuorumError, UpdateEngine};
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]
@@ -71,6 +71,8 @@ struct Round<'a> {
     cleanups: VecMap<usize, Box<DistributedWrites>>,
     /// The keys of those whose cleanup is under way.
     keys_in_cleanup: VecMap<usize, Keys>,
+    /// Whether the disk has failed before it had this node's promises, so that no write may rest on them.
+    has_lost_promises: bool,
 }
 
 /// How such a step has ended. The numbers are the places of the proposals.
@@ -137,6 +139,7 @@ impl UpdateEngine {
             large: Vec::new(),
             cleanups: VecMap::new(),
             keys_in_cleanup: VecMap::new(),
+            has_lost_promises: false,
         };
         let began = Instant::now();
         round.begin_attempts(turn.as_ref());
@@ -146,6 +149,11 @@ impl UpdateEngine {
             Box::pin(round.prepare_large()).await;
         }
         round.prepare_all();
+        // The other replicas sync their promises meanwhile.
+        let has_intent = round.proposals.iter().flatten().any(|proposal| proposal.transaction().is_some());
+        if let Some(disk) = self.replica.hold_proposal(has_intent) {
+            round.has_lost_promises = !disk.await;
+        }
         loop {
             round.advance(began);
             if round.batches.is_empty() && round.steps.is_empty() {
@@ -414,7 +422,11 @@ impl Round<'_> {
     fn collect_completions(&mut self) {
         for KeyBatch { batch, keys, awaited } in &mut self.batches {
             awaited.retain(|&operation| {
-                let Some(completion) = batch.operations[operation].take_completion() else { return true };
+                let Some(mut completion) = batch.operations[operation].take_completion() else { return true };
+                if self.has_lost_promises {
+                    let needed = self.engine.coordinator.quorum().write;
+                    completion = Outcome::Failed(QuorumError::TooFewForWrite { reachable: 0, needed }).into();
+                }
                 let (place, key) = keys[operation];
                 if let Some(proposal) = &mut self.proposals[place]
                     && proposal.complete(key, completion)

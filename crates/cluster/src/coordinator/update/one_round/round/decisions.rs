@@ -28,7 +28,7 @@ use crate::coordinator::{QuorumError, UpdateEngine};
 fn waits_for_parent(group: &mut Group, step: Step<'_>) -> bool {
     let Some(parent) = group.ancestors.first().filter(|parent| parent.outcome().is_none()) else { return false };
     if !std::mem::replace(&mut group.awaits_parent, true) {
-        step.open.after(Arc::clone(parent).until_decided(), Round::proceed);
+        step.open.after(Arc::clone(parent).until_decided(), |round, step, ()| round.proceed(step));
     }
     true
 }
@@ -161,7 +161,7 @@ impl Round {
         if let Some(publication) = publication {
             self.publications += 1;
             step.open
-                .after(publication.publish(&engine.coordinator), |round, step| round.answer_published(step, later));
+                .after(publication.publish(&engine.coordinator), |round, step, ()| round.answer_published(step, later));
         }
         count
     }

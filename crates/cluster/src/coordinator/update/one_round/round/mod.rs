@@ -50,6 +50,8 @@ pub(super) struct Round {
     began: Instant,
     /// When its messages have left, until the first group is committed.
     sent_at: Option<Instant>,
+    /// Whether its messages wait for this node's disk, or behind those of another round.
+    is_held: bool,
     groups: Vec<Group>,
     undecided: usize,
     computed: Computed,
@@ -71,6 +73,7 @@ impl Round {
         Self {
             began,
             sent_at: None,
+            is_held: false,
             groups: Vec::with_capacity(count),
             undecided: 0,
             computed: Computed {
@@ -102,14 +105,32 @@ impl Round {
         let engine = step.engine;
         let now = engine.replica.wall.now_at(self.began);
         self.compute(engine, turn);
-        let is_all_sent = self.send(step, now);
-        let sent_at = Instant::now();
-        self.sent_at = Some(sent_at);
+        let is_all_reserved = self.reserve(step, now);
+        let reserved_at = Instant::now();
         if engine.overlaps.is_worthwhile(&engine.replica) {
             self.release_for_children(engine);
         }
-        phases::with_timer(|timer| timer.spent_until(Phase::Work, sent_at));
-        self.set_next_check(engine, sent_at);
+        phases::with_timer(|timer| timer.spent_until(Phase::Work, reserved_at));
+        if !self.is_held {
+            self.await_votes(step, is_all_reserved, reserved_at);
+        }
+    }
+
+    /// Sends the messages of a round that has waited for the disk, or lets its groups take two rounds if that has failed.
+    fn depart(&mut self, step: Step<'_>, is_all_reserved: bool, is_synced: bool) {
+        self.is_held = false;
+        if is_synced {
+            self.peers.send(step);
+            step.engine.coordinator.peers.send_now();
+        } else {
+            self.peers.drop_unsent(&mut self.groups);
+        }
+        self.await_votes(step, is_all_reserved && is_synced, Instant::now());
+    }
+
+    fn await_votes(&mut self, step: Step<'_>, is_all_sent: bool, sent_at: Instant) {
+        self.sent_at = Some(sent_at);
+        self.set_next_check(step.engine, sent_at);
         if !is_all_sent || self.undecided == 0 || self.peers.has_unsent() {
             self.proceed(step);
         }
@@ -250,19 +271,19 @@ impl Round {
         self.computed.replies = computation.into_replies();
     }
 
-    /// Reserves the keys and sends the groups to their other replicas. Returns whether all groups were sent.
-    fn send(&mut self, step: Step<'_>, now: UnixMs) -> bool {
+    /// Reserves the keys, and sends the groups to their other replicas or holds them. Returns whether all were reserved.
+    fn reserve(&mut self, step: Step<'_>, now: UnixMs) -> bool {
         let coordinator = &*step.engine.coordinator;
         let mut plan = ReplicaPlan::new(coordinator);
         let mut stamps = None::<(Hlc, Hlc)>;
-        let mut is_all_sent = true;
+        let mut is_all_reserved = true;
         self.computed.ledger_entries.reserve(self.computed.keys.len() * KEY_BYTES / 2);
         let mut stamp_lock = coordinator.stamp_lock.lock();
         for (place, group) in self.groups.iter_mut().enumerate() {
             if plan.eligible_count(group.keys(&self.computed)[0].slot) < 2
                 || !group.reserve(coordinator, &mut self.computed, now)
             {
-                is_all_sent = false;
+                is_all_reserved = false;
                 continue;
             }
             if let Some(last) = group.ballot.map(Version::hlc) {
@@ -270,11 +291,30 @@ impl Round {
             }
             self.peers.add(&coordinator.replica, place, group, &self.computed, &mut plan);
         }
-        self.peers.send(step);
+        if stamps.is_some() {
+            self.hold_if_needed(step, is_all_reserved);
+        }
+        if !self.is_held {
+            self.peers.send(step);
+        }
         self.batch = stamps.map(|(first, last)| (stamp_lock.begin(first, last), now));
         drop(stamp_lock);
         coordinator.peers.send_now();
-        is_all_sent
+        is_all_reserved
+    }
+
+    /// Has the round depart later if its writes must not leave yet.
+    fn hold_if_needed(&mut self, step: Step<'_>, is_all_reserved: bool) {
+        let has_intent = self.groups.iter().any(|group| group.intent().is_some());
+        let has_children = self.groups.iter().any(|group| !group.ancestors.is_empty());
+        let disk = step.engine.replica.hold_proposal(has_intent);
+        if let Some((turn, departure)) = step.engine.departures.join(disk, has_children) {
+            self.is_held = true;
+            step.open.after(turn, move |round, step, is_synced| {
+                round.depart(step, is_all_reserved, is_synced);
+                drop(departure);
+            });
+        }
     }
 
     /// Releases the keys of the groups that may have children. That costs a sixth of a short update, so only busy keys get it.
