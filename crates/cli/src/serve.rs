@@ -65,8 +65,8 @@ impl ServeArguments {
         }
     }
 
-    /// As in Redis, a single node that is told to keep its data, but not where, uses the working directory. But it does not
-    /// leave its default directory for an unused one. `of_file` has the settings of its redis.conf.
+    /// Gives the working directory to a single node that is told to keep its data, but not where, as Redis does. A node
+    /// that has used only its default directory keeps that. `of_file` has the settings of its redis.conf.
     fn default_to_working_directory(&mut self, of_file: &ServerConfig) {
         let given = self.settings.alone();
         let is_asked_for =
@@ -151,7 +151,7 @@ impl ServeArguments {
         self.apply_as(loaded, node, id.as_str())
     }
 
-    /// As [`Self::apply`], for a node whose default directory has this `name`.
+    /// Puts the arguments into the configuration of a node whose default directory has this `name`.
     fn apply_as(self, loaded: &mut LoadedConfig, node: NodeNumber, name: &str) -> Result<(), ConfigError> {
         let mut acl_files = self.directives.acl_files;
         if !self.directives.lines.is_empty() {

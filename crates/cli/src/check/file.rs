@@ -121,7 +121,9 @@ fn facts(LoadedConfig { cluster, server }: &LoadedConfig, nodes: &[ServerConfig]
 /// A summary of a valid configuration.
 fn summary(config: &LoadedConfig) -> String {
     let LoadedConfig { cluster, server } = config;
-    let (n, w, r) = (cluster.replication_factor, cluster.write_quorum, cluster.effective_read_quorum());
+    let n = cluster.replication_factor;
+    let w = cluster.write_quorum;
+    let r = cluster.effective_read_quorum();
     let mut lines = vec![
         format!("cluster {}: nodes = {}, N = {n}, W = {w}, R = {r}", cluster.name, cluster.nodes.len()),
         format!("promise: {}", cluster.consistency()),
