@@ -142,7 +142,9 @@ async fn fail_with_only_witness(simulation: Arc<Simulation>, mut rng: SeededRng)
     }
     cluster.set_disk_hangs(node, false);
     cluster.set_skew_ms(node, skew_ms(&mut rng, simulation.scenario.skew_ms_max));
-    restarted.iter().for_each(|&other| cluster.start(other));
+    for other in restarted {
+        cluster.start(other);
+    }
     cluster.sleep_ms(2 * cluster.config.request_timeout_ms).await;
     wake_clients(&simulation, &mut rng, 2).await;
 

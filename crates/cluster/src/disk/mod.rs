@@ -22,6 +22,7 @@ mod snapshot;
 mod spill;
 mod state;
 mod voucher;
+mod vouching;
 mod write_waits;
 mod writer;
 

@@ -29,7 +29,7 @@ use ringkv_base::util::threads::Threads;
 use tokio::time::Instant;
 
 use crate::disk::{Directory, Disk, NodeState, OpenError, Writer};
-use crate::replica::Replica;
+use crate::replica::{IntactLog, Replica};
 
 pub(crate) use addresses::Addresses;
 pub(crate) use history::NodeHistory;
@@ -156,7 +156,7 @@ impl Node {
 
     /// Lets the writer do what is due. It blocks. Returns whether there is more to do at once.
     pub fn write_to_disk(&self, writer: &mut Writer) -> bool {
-        self.replica.update_voucher();
+        IntactLog(&self.replica).update_voucher();
         writer.step(&self.state_for_disk())
     }
 
@@ -165,7 +165,7 @@ impl Node {
     /// # Errors
     /// Why the snapshot could not be written.
     pub fn close_disk(&self, mut writer: Writer) -> Result<(), String> {
-        self.replica.set_last_voucher();
+        IntactLog(&self.replica).set_last_voucher();
         writer.stop(&self.state_for_disk())
     }
 

@@ -62,6 +62,7 @@ pub(crate) use update::updates::Unserved;
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
+pub(crate) use repair::intact_log::IntactLog;
 use repair::moved_keys::MovedKeys;
 use repair::shared::SharedSlots;
 use update::assignments::Assignments;
@@ -277,6 +278,14 @@ impl Replica {
     fn restart_syncing(&self, topology: &Topology) {
         self.syncing.restart(Slot::all().filter(|&slot| self.shares(topology, slot)));
         self.distrust_log();
+    }
+
+    /// Notes that what was loaded is not to be relied on, before any of it is dropped.
+    pub(crate) fn distrust_log(&self) {
+        self.syncing.set_intact_ceiling(None);
+        if let Some(disk) = &self.log {
+            disk.update_voucher(|| None);
+        }
     }
 
     /// The slots that this node keeps together with others, by the topology that is in force when they are visited.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use crate::node::{LogReports, Node};
-use crate::replica::{FanOut, Patience, Replica, SourceState, SyncingSpan, is_in_sync};
+use crate::replica::{FanOut, IntactLog, Patience, Replica, SourceState, SyncingSpan, is_in_sync};
 
 /// Syncing replicas are asked again only every so many rounds while another replica was not fetched yet.
 const REPEAT_ROUNDS: u32 = 10;
@@ -287,7 +287,7 @@ impl CatchUpState {
             return false;
         }
         tracing::info!(slots = slots.len(), "the log is intact, so it stands in for a replica that is away");
-        replica.rely_on_log(&slots, ceiling);
+        IntactLog(replica).rely_on(&slots, ceiling);
         for slot in slots {
             self.check_in_sync(slot);
         }

@@ -2,7 +2,7 @@
 
 pub(super) mod convergence;
 mod digests;
-mod intact_log;
+pub(super) mod intact_log;
 pub(super) mod moved_keys;
 pub(super) mod shared;
 pub(super) mod syncing_slots;

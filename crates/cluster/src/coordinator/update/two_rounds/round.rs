@@ -34,6 +34,7 @@ use crate::coordinator::update::transaction::parts::LargeAttempt;
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{Completion, Keys, Outcome, QuorumError, UpdateEngine};
+use crate::replica::IntactLog;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]
@@ -151,7 +152,7 @@ impl UpdateEngine {
         round.prepare_all();
         // The other replicas sync their promises meanwhile.
         let has_intent = round.proposals.iter().flatten().any(|proposal| proposal.transaction().is_some());
-        if let Some(disk) = self.replica.hold_proposal(has_intent) {
+        if let Some(disk) = IntactLog(&self.replica).hold_proposal(has_intent) {
             round.has_lost_promises = !disk.await;
         }
         loop {

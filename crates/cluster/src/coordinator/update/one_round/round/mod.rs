@@ -30,6 +30,7 @@ use crate::coordinator::update::proposer::queue::UpdateGroup;
 use crate::coordinator::update::proposer::replies::PeerReplies;
 use crate::coordinator::writes::in_flight_writes::BatchId;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
+use crate::replica::IntactLog;
 
 /// The second peer is asked to check bases after this fraction of `request_timeout`.
 const CHECK_DELAY_DIVISOR: u32 = 100;
@@ -307,7 +308,7 @@ impl Round {
     fn hold_if_needed(&mut self, step: Step<'_>, is_all_reserved: bool) {
         let has_intent = self.groups.iter().any(|group| group.intent().is_some());
         let has_children = self.groups.iter().any(|group| !group.ancestors.is_empty());
-        let disk = step.engine.replica.hold_proposal(has_intent);
+        let disk = IntactLog(&step.engine.replica).hold_proposal(has_intent);
         if let Some((turn, departure)) = step.engine.departures.join(disk, has_children) {
             self.is_held = true;
             step.open.after(turn, move |round, step, is_synced| {
