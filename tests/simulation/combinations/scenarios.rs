@@ -95,6 +95,13 @@ fn a_catch_up_saves_no_keys_from_eviction() {
 }
 
 #[test]
+fn copies_that_cannot_be_evicted_add_up_at_other_nodes() {
+    let features = "FiveNodes,SnapshotsOnly,MemoryLimit,EvictsVolatileKeys,ColdValues,SmallColdLimit,OrderedPipelines,\
+        FullDisk,LostDisk,Cache,Backlog,Transactions,AllCommands,Indexes,BusyKeys,Copies";
+    assert_holds(features, 975_167_526..975_167_527);
+}
+
+#[test]
 fn a_node_without_room_keeps_no_cache_stale() {
     assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
 }

@@ -320,9 +320,11 @@ fn check_room_of_replicas(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> R
         }
     }
     let shares: Vec<_> = topology.numbers().map(|node| (node, written[node.as_usize()].min(update.growth))).collect();
-    // Eviction makes room for one result after the other.
+    // Eviction makes room for one result after the other, but only if the results can be evicted in their turn.
     let memory = &scope.node.memory;
-    if !memory.peer_rooms.admit(digest.finish(), &shares, !memory.evicts()) {
+    let expires = |change: &Change| !matches!(change, Change::Put { expires_at: None, .. });
+    let is_evictable = memory.policy().covers_all_keys() || update.changes.iter().all(|(_, change)| expires(change));
+    if !memory.peer_rooms.admit(digest.finish(), &shares, !(memory.evicts() && is_evictable)) {
         return Err(CommandError::text(NO_ROOM));
     }
     Ok(())
