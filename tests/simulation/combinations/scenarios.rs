@@ -102,6 +102,11 @@ fn copies_that_cannot_be_evicted_add_up_at_other_nodes() {
 }
 
 #[test]
+fn a_node_far_above_its_limit_lists_a_few_keys() {
+    assert_holds("MemoryLimit,ColdValues,ChangeOfRules,SlowDisk,Backlog,Listings", 810_122..810_123);
+}
+
+#[test]
 fn a_node_without_room_keeps_no_cache_stale() {
     assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
 }

@@ -35,6 +35,8 @@ use super::cursor::{COUNT_DEFAULT, cursor_at, parse_cursor, position_of, under_r
 
 /// Keys that KEYS requests at once.
 const PAGE_KEYS: usize = 4096;
+/// A page of KEYS takes this fraction of the working memory at most, so that a short reply fits on a full node.
+const PAGE_DIVISOR: usize = 4;
 /// About what a key takes while it is listed: in the pages of the nodes, in their union, and in the reply.
 const LISTED_KEY_BYTES: usize = 256;
 /// A SCAN reserves memory for at most so many keys, since it reads a bounded number of pages.
@@ -238,8 +240,10 @@ async fn serve_keys(
     let all = pattern.range().in_database(state.database);
     let (mut count, mut found, mut rest) = (0, Vec::new(), Some(all));
     let (mut reservation, mut has_waited) = (server.replica.working_memory.empty_reservation(), false);
+    let page_bytes = (server.replica.working_memory.room().capacity / PAGE_DIVISOR).max(SMALL_BYTES);
+    let page_keys = PAGE_KEYS.min(page_bytes / LISTED_KEY_BYTES);
     while let Some(range) = rest {
-        let need = Need { bytes: 2 * found.len() + PAGE_KEYS * LISTED_KEY_BYTES, growth: 0 };
+        let need = Need { bytes: 2 * found.len() + page_keys * LISTED_KEY_BYTES, growth: 0 };
         if !reservation.try_grow(need, has_waited) {
             (count, found, rest) = (0, Vec::new(), Some(all));
             has_waited = true;
@@ -248,7 +252,7 @@ async fn serve_keys(
             }
             continue;
         }
-        let ScannedKeys { keys, next } = share::scan(server, state.view, range, PAGE_KEYS).await?;
+        let ScannedKeys { keys, next } = share::scan(server, state.view, range, page_keys).await?;
         let keys = match pattern.select(keys).await {
             Ok(keys) => keys,
             Err(error) => return refuse(&error, out),
