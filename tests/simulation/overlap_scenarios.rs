@@ -85,7 +85,8 @@ async fn no_write_is_accepted_below_a_child_of_unknown_outcome() {
 /// Only the holder has the transfer, and an increment waits behind it. The proposer dies as soon as it has answered that.
 #[tokio::test(start_paused = true)]
 async fn a_transaction_in_doubt_is_settled_before_the_next_update() {
-    let (cluster, [proposer, holder, third]) = start(majorities(3, 3)).await;
+    // Without hints, the replica that refuses the transfer would ask for a repair, which settles it.
+    let (cluster, [proposer, holder, third]) = start(majorities(3, 3).hint_bytes_max(1 << 20)).await;
     unlink(&cluster, holder, third).await;
     let write =
         PeerRequest::Write { record: Record::new(b"k", Some(b"0"), None), version: cluster.next_version(third) };

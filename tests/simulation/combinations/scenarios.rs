@@ -107,6 +107,13 @@ fn a_node_far_above_its_limit_lists_a_few_keys() {
 }
 
 #[test]
+fn a_replica_that_refuses_a_write_needs_no_hints_to_tell_its_caches() {
+    let features = "StrictReads,SyncAlways,MemoryLimit,OrderedPipelines,NoHints,ChangeOfRules,SlowDisk,SmallKeys,\
+        Scripts,Invalidations";
+    assert_holds(features, 821_436..821_437);
+}
+
+#[test]
 fn a_node_without_room_keeps_no_cache_stale() {
     assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
 }

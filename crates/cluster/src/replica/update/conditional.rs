@@ -81,7 +81,7 @@ impl Replica {
     fn note_refused(&self, group: &[ConditionalWrite<'_>], ballot: Version) {
         for write in group {
             self.keep_delta(write.record, (ballot, write.base.version), None, &[]);
-            if write.is_large {
+            if write.is_large || !self.keeps_hints() {
                 self.request_repair(write.record.key, ballot, ballot.node());
             }
         }

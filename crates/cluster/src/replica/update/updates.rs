@@ -323,10 +323,12 @@ impl Replica {
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
     }
 
-    /// Asks for a repair after a write was refused of which its proposer keeps no hint: a delta, or one with large `values`.
+    /// Asks for a repair after a write was refused of which its proposer keeps no hint: a delta, one with large `values`, or any
+    /// if hints are off.
     #[cold]
     pub(super) fn repair_unless_hinted(&self, record: WireRecord<'_>, values: &[ArrivedValue], ballot: Version) {
-        if !values.is_empty() || record.value.is_some_and(|value| value.format.needs_stored_value()) {
+        let is_delta = record.value.is_some_and(|value| value.format.needs_stored_value());
+        if is_delta || !values.is_empty() || !self.keeps_hints() {
             self.request_repair(record.key, ballot, ballot.node());
         }
     }
