@@ -114,6 +114,13 @@ fn a_replica_that_refuses_a_write_needs_no_hints_to_tell_its_caches() {
 }
 
 #[test]
+fn a_node_that_stops_does_not_blame_the_client_of_a_slow_search() {
+    let features = "FiveNodes,StrictReads,SyncAlways,Events,ChangeOfSettings,ChangeOfRules,RollingRestart,\
+        StalledBackup,Crash,Cache,Transactions,AllCommands,Tracking,Indexes,Listings,Invalidations";
+    assert_holds(features, 821_092..821_093);
+}
+
+#[test]
 fn a_node_without_room_keeps_no_cache_stale() {
     assert_holds("StrictReads,MemoryLimit,ColdValues,FullDisk,Cache,Invalidations", 2..5);
 }

@@ -40,8 +40,8 @@ const FAR_OFFSET: usize = 256;
 /// Rows of more bytes are put together on another thread.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
-/// The reply to a client that has closed its side, and may still read.
-const CLIENT_HAS_LEFT: &str = "ERR the search was ended, because the client has closed the connection";
+/// The reply to a client that has closed its side and may still read, that is killed, or whose node stops.
+const CONNECTION_ENDS: &str = "ERR the search was ended, because its connection is closing; connect again to repeat it";
 
 /// The node, the client and the connection of a request.
 pub(crate) type Caller<'a> = (&'a Server, &'a Client, &'a SessionState);
@@ -70,7 +70,7 @@ pub(crate) async fn search_all(
     tokio::select! {
         biased;
         replies = join_all(requests.into_iter().map(|request| boxed(serve(request))).collect()) => replies,
-        () = left => (0..count).map(|_| CommandError::text(CLIENT_HAS_LEFT).into()).collect(),
+        () = left => (0..count).map(|_| CommandError::text(CONNECTION_ENDS).into()).collect(),
     }
 }
 
