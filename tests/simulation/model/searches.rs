@@ -190,10 +190,16 @@ impl SearchTrial {
 
     async fn call(&self, connection: &mut Connection, command: &str) -> ClientReply {
         connection.send(command);
-        let reply = connection.reply().await;
-        // A node that stops ends a slow search by the last of these.
-        let errors = ["-NOQUORUM", "-INDETERMINATE", "-OOM", "-MISCONF", "-ERR the search was ended, because its"];
-        let is_expected = |error: &str| !self.trial.is_healthy() && errors.iter().any(|start| error.starts_with(start));
+        let mut reply = connection.reply().await;
+        // A node that stops ends a slow search with this error. It then has to close the connection.
+        if !self.trial.is_healthy() && reply.as_ref().is_some_and(|text| text.contains("its connection is closing")) {
+            reply = connection.reply().await;
+            assert_eq!(reply, None, "the connection stays open after {command} was ended");
+        }
+        let is_expected = |error: &str| {
+            !self.trial.is_healthy()
+                && ["-NOQUORUM", "-INDETERMINATE", "-OOM", "-MISCONF"].iter().any(|code| error.starts_with(code))
+        };
         if let Some(error) = reply.as_ref().filter(|reply| reply.starts_with('-') && !is_expected(reply)) {
             self.trial.fail("no fault explains an error", &format!("{command}: {error}"));
         }
