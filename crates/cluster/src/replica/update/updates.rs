@@ -323,8 +323,8 @@ impl Replica {
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
     }
 
-    /// Asks for a repair after a write was refused of which its proposer keeps no hint: a delta, one with large `values`, or any
-    /// if hints are off.
+    /// Asks for the repair of a refused write, unless its proposer keeps a hint. There is none for a delta, for a write
+    /// with large `values`, or while hints are off.
     #[cold]
     pub(super) fn repair_unless_hinted(&self, record: WireRecord<'_>, values: &[ArrivedValue], ballot: Version) {
         let is_delta = record.value.is_some_and(|value| value.format.needs_stored_value());

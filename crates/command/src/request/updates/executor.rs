@@ -322,9 +322,9 @@ fn check_room_of_replicas(update: &UpdateContext<'_>, scope: &RunScope<'_>) -> R
     let shares: Vec<_> = topology.numbers().map(|node| (node, written[node.as_usize()].min(update.growth))).collect();
     // Eviction makes room for one result after the other, but only if the results can be evicted in their turn.
     let memory = &scope.node.memory;
-    let expires = |change: &Change| !matches!(change, Change::Put { expires_at: None, .. });
-    let is_evictable = memory.policy().covers_all_keys() || update.changes.iter().all(|(_, change)| expires(change));
-    if !memory.peer_rooms.admit(digest.finish(), &shares, !(memory.evicts() && is_evictable)) {
+    let lacks_expiry = update.changes.iter().any(|(_, change)| matches!(change, Change::Put { expires_at: None, .. }));
+    let adds_up = !memory.evicts() || lacks_expiry && !memory.policy().covers_all_keys();
+    if !memory.peer_rooms.admit(digest.finish(), &shares, adds_up) {
         return Err(CommandError::text(NO_ROOM));
     }
     Ok(())

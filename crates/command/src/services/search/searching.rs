@@ -40,7 +40,7 @@ const FAR_OFFSET: usize = 256;
 /// Rows of more bytes are put together on another thread.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
-/// The reply to a client that has closed its side and may still read, that is killed, or whose node stops.
+/// The reply to a search that is ended because its client has closed its side or is killed, or the node stops.
 const CONNECTION_ENDS: &str = "ERR the search was ended, because its connection is closing; connect again to repeat it";
 
 /// The node, the client and the connection of a request.
