@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use super::setup::{Redis, Transfer, ask, export, run};
-use crate::harness::{Cluster, Layout, Reply, Requirement, Signal, require, ringkv_command};
+use crate::harness::{Cluster, Layout, RawClient, Reply, Requirement, Signal, require, ringkv_command};
 
 pub(crate) fn import(path: &Path, options: &str, cluster: &Cluster) -> Transfer {
     Transfer::start(&format!("import {} {options}", path.display()), cluster.ports[0])
@@ -112,6 +112,29 @@ fn an_import_that_has_stopped_says_where_to_resume() {
     import(&file, "--resume-after 600 --replace --skip-unsupported", &cluster).expect(0, "Imported 1 key\n");
     run(redis.port, &["SELECT 1", "DEL large"]);
     redis.assert_equals(cluster.ports[0]);
+}
+
+#[test]
+fn clients_get_no_part_of_an_import_into_an_empty_cluster() {
+    require!(Redis7);
+    let redis = Redis::start(None);
+    let cluster = Cluster::start(&Layout { server: "max_value_bytes = 1048576".to_owned(), ..Layout::of(3) });
+    run(redis.port, &["SET invoice 1000", "SELECT 1", "SETRANGE large 2000000 x", "SELECT 2", "SET small x"]);
+    let file = redis.save();
+    import(&file, "", &cluster).expect(1, "its clients get LOADING until an import succeeds");
+    for &port in &cluster.ports {
+        assert!(RawClient::connect(port).ask(&["INCR", "invoice"]).is_error("LOADING an import is filling"));
+    }
+    assert_eq!(ask(cluster.ports[1], "FLUSHALL"), Reply::ok());
+
+    let side_by_side = [(); 2].map(|()| import(&file, "--skip-unsupported", &cluster));
+    for mut import in side_by_side {
+        import.expect(0, "Imported");
+    }
+    assert_eq!(ask(cluster.ports[2], "INCR invoice"), Reply::Integer(1001));
+
+    import(&file, "", &cluster).expect(1, "--resume-after");
+    assert_eq!(ask(cluster.ports[2], "INCR invoice"), Reply::Integer(1002), "a cluster in use is not locked");
 }
 
 #[test]

@@ -381,6 +381,11 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
 /// The replicas may well agree while the cluster has only a part of its keys.
 fn unfinished_restore(reports: &[&NodeReport]) -> Option<String> {
     let name = reports.iter().find_map(|report| report.unfinished_restore.as_ref())?;
+    if name == "import" {
+        return Some(
+            "an import is unfinished, so keys are missing (if `ringkv import` has stopped, repeat it)".to_owned(),
+        );
+    }
     Some(format!(
         "the restore of {name} is unfinished, so keys are missing (if `ringkv restore` has stopped, repeat it)"
     ))

@@ -44,7 +44,7 @@ impl ClusterArguments {
             addresses.push(DEFAULT_ADDRESS.to_owned());
         }
         let retry_period = Duration::from_secs(self.retry_for.into());
-        Ok(Target { addresses, is_named, access: self.login.resolve(config)?, retry_period })
+        Ok(Target { addresses, is_named, access: self.login.resolve(config)?, retry_period, is_importing: false })
     }
 }
 

@@ -17,6 +17,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Nearly all of a lease is left for the requests that follow, which may be large.
 const LEASE_RENEWAL: Duration = Duration::from_secs(1);
+/// The token with which all imports pass the lock that one of them has taken.
+pub(super) const IMPORT_TOKEN: &[u8] = b"1";
 
 /// Growing pauses between attempts, for a period from the first failure on.
 pub(super) struct Backoff {
@@ -52,6 +54,8 @@ pub(super) struct Target {
     pub(super) is_named: bool,
     pub(super) access: Access,
     pub(super) retry_period: Duration,
+    /// Whether its connections pass the lock of an import.
+    pub(super) is_importing: bool,
 }
 
 impl Target {
@@ -69,7 +73,9 @@ impl Target {
     pub(super) fn connect(&self) -> Result<Client, Failure> {
         let endpoint =
             |address: &String| Endpoint { address: address.clone(), access: self.access.clone(), role: Role::Node };
-        let connected = Client::connect(self.addresses.iter().map(endpoint).collect(), self.retry_period);
+        let restore_token = self.is_importing.then(|| IMPORT_TOKEN.to_vec());
+        let connected = Client::connect(self.addresses.iter().map(endpoint).collect(), self.retry_period)
+            .map(|client| Client { restore_token, ..client });
         if self.is_named {
             return connected;
         }
@@ -163,8 +169,14 @@ impl Client {
         self.restore_token = Some(token);
     }
 
+    /// Whether no other client uses the keys. An import's token does not say so, since it outlasts the lock.
     pub(super) fn has_restore_token(&self) -> bool {
-        self.restore_token.is_some()
+        self.restore_token.as_ref().is_some_and(|token| token != IMPORT_TOKEN)
+    }
+
+    /// Makes each further request give up after one attempt.
+    pub(super) fn stop_retrying(&mut self) {
+        self.retry_period = Duration::ZERO;
     }
 
     /// Sends a command once. After a fault, the next one goes to another node.

@@ -8,7 +8,8 @@ use super::client::Target;
 use super::durability::Durability;
 use super::eviction::EvictionCounts;
 use super::files::Files;
-use super::loader::Loader;
+use super::import_lock::ImportLock;
+use super::loader::{Limits, Loader};
 use super::progress::{self, Progress, Warnings, bar};
 use super::summary::{Omissions, keys};
 use super::{ImportArguments, dry_run, servers, with_advice};
@@ -18,16 +19,21 @@ pub(crate) fn import(arguments: &ImportArguments, config: Option<&Path>) -> Resu
     let (target, warnings) = (arguments.cluster.target(config)?, Warnings::default());
     let outcome = match &arguments.path {
         _ if arguments.dry_run => dry_run::run(arguments, &target, &warnings),
-        Some(path) => from_files(&Files::find(path, &warnings)?, arguments, &target),
+        Some(path) => from_files(&Files::find(path, &warnings)?, arguments, &target, &warnings),
         None => servers::import(arguments, &target, &warnings),
     };
     warnings.repeat();
     outcome
 }
 
-fn from_files(files: &Files<'_>, arguments: &ImportArguments, target: &Target) -> Result<(), Failure> {
-    let mut loader = Loader::new(target.connect()?, arguments.mode(), arguments.skip_unsupported)?;
-    let total = check(files, loader.limits.databases, arguments.skip_unsupported)
+fn from_files(
+    files: &Files<'_>,
+    arguments: &ImportArguments,
+    target: &Target,
+    warnings: &Warnings,
+) -> Result<(), Failure> {
+    let databases = Limits::of(&mut target.connect()?)?.databases;
+    let total = check(files, databases, arguments.skip_unsupported)
         .map_err(|failure| with_advice(failure, "Nothing was imported."))?;
     let skipped = arguments.resume_after;
     if skipped > total {
@@ -38,10 +44,14 @@ fn from_files(files: &Files<'_>, arguments: &ImportArguments, target: &Target) -
     }
     let evictions = EvictionCounts::of(target)?;
     let mut durability = Durability::watch(target)?;
-    let outcome = load_durably(files, &mut loader, &mut durability, (skipped, total)).map_err(|(failure, done)| {
-        with_advice(failure, &format!("To continue, repeat the command with --resume-after {done}"))
-    });
-    outcome.and(print(&loader.report())).and_then(|()| evictions.check(target))
+    ImportLock::hold(target, warnings, |lock| {
+        let mut loader = Loader::new(lock.target.connect()?, arguments.mode(), arguments.skip_unsupported)?;
+        let outcome = load_durably(files, &mut loader, &mut durability, (skipped, total)).map_err(|(failure, done)| {
+            with_advice(failure, &format!("To continue, repeat the command with --resume-after {done}"))
+        });
+        outcome.and_then(|()| lock.release()).and(print(&loader.report()))
+    })?;
+    evictions.check(target)
 }
 
 /// Reads the files before anything is written, since their checksums come last. Returns the number of keys.

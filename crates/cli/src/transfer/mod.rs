@@ -15,6 +15,7 @@ mod export;
 mod files;
 mod follow;
 mod import;
+mod import_lock;
 mod indexes;
 mod libraries;
 mod live;

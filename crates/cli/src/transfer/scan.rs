@@ -90,6 +90,11 @@ pub(super) fn databases(server: &mut Client) -> Result<Vec<(u64, u64)>, Failure>
     Ok(sizes)
 }
 
+/// The number of keys in all databases.
+pub(super) fn count_keys(server: &mut Client) -> Result<u64, Failure> {
+    Ok(databases(server)?.iter().map(|&(_, keys)| keys).sum())
+}
+
 /// A copy of all keys of a server. It visits each key that exists all the time exactly once, and the others at most once.
 pub(super) struct Scan<'a> {
     server: &'a mut Client,

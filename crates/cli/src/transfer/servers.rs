@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use super::client::{Client, Target};
 use super::durability::{Durability, Writes};
 use super::eviction::EvictionCounts;
+use super::import_lock::ImportLock;
 use super::live::{self, Link, Position};
 use super::loader::{Loader, Mode};
 use super::progress::{self, Progress, Warnings, bar};
@@ -30,20 +31,31 @@ const WRITES_MAY_BE_LOST: &str = "nodes of the cluster have restarted together, 
     empty the cluster, and repeat the command";
 
 pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Warnings) -> Result<(), Failure> {
-    let Sources { mut servers, lacks_shards } = Sources::find(arguments, target.retry_period, warnings)?;
-    let (mut cluster, mode, count) = (target.connect()?, arguments.mode(), servers.len());
-    if !arguments.scan && mode == Mode::Keep && !servers.iter().any(Source::is_ringkv) {
-        require_empty(&mut cluster)?;
-    }
+    let mut sources = Sources::find(arguments, target.retry_period, warnings)?;
     if !arguments.skip_unsupported {
         let mut omissions = Omissions::default();
-        servers.iter_mut().try_for_each(|source| source.check_types(&mut omissions))?;
+        sources.servers.iter_mut().try_for_each(|source| source.check_types(&mut omissions))?;
         omissions.check(false).map_err(|failure| with_advice(failure, "Nothing was imported."))?;
+    }
+    ImportLock::hold(target, warnings, |lock| copy_and_follow(sources, arguments, (target, lock), warnings))
+}
+
+/// Releases the lock between the two stages, so that the keys can be checked before the clients switch over.
+fn copy_and_follow(
+    Sources { servers, lacks_shards }: Sources,
+    arguments: &ImportArguments,
+    (target, lock): (&Target, &mut ImportLock),
+    warnings: &Warnings,
+) -> Result<(), Failure> {
+    let mode = arguments.mode();
+    let count = servers.len();
+    if !arguments.scan && mode == Mode::Keep && !servers.iter().any(Source::is_ringkv) {
+        require_empty(&mut lock.target.connect()?)?;
     }
     let evictions = EvictionCounts::of(target)?;
     let mut durability = Durability::watch(target)?;
     let job = Job {
-        target: target.clone(),
+        target: lock.target.clone(),
         mode,
         wants_replication: !arguments.scan,
         skips_unsupported: arguments.skip_unsupported,
@@ -58,6 +70,7 @@ pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Wa
     if copied.followed == 0 {
         require_durable(&mut durability)?;
     }
+    lock.release()?;
     print(&format!("Imported {}{}", copied.summary, copied.omissions.report()))?;
     if copied.followed > 0 {
         watch_signals(job.is_stopping, "Importing").map_err(failure)?;
@@ -92,7 +105,7 @@ fn require_durable(durability: &mut Durability) -> Result<(), Failure> {
 }
 
 fn require_empty(cluster: &mut Client) -> Result<(), Failure> {
-    match scan::databases(cluster)?.iter().map(|(_, size)| size).sum() {
+    match scan::count_keys(cluster)? {
         0 => Ok(()),
         count => Err(failure(format!(
             "the cluster holds {}, which following a server may overwrite. Add --replace to allow that, or --scan to copy only the missing keys once.",

@@ -91,6 +91,11 @@ pub(super) fn standby_state() -> Values {
     vec![(RESTORE, Some(STANDBY.to_owned())), (RESTORE_NAME, None), (REPLACED_FROM, None)]
 }
 
+/// What it is while an import has the lock.
+pub(super) fn importing_state() -> Values {
+    vec![(RESTORE, Some(RUNNING.to_owned())), (RESTORE_NAME, Some("import".to_owned()))]
+}
+
 /// What it is after a restore.
 pub(super) fn restored_state() -> Values {
     vec![(RESTORE, Some(DONE.to_owned())), (RESTORE_NAME, None), (TOKEN, None), (TIME, None), (BEHIND_SINCE, None)]

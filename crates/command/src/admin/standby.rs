@@ -3,6 +3,9 @@
 //! A restore takes the *lock* of the cluster, and gets a *token*. Only connections with that token are served. A later restore takes
 //! the lock from an earlier one, which can then change nothing. The token is kept as `backup_state.rs` describes, and
 //! `lock_keeper.rs` has what each node does before it confirms a step.
+//!
+//! An import into an empty cluster takes the lock, too. All imports share one token, so that several can run side by side,
+//! and a repeated one can go on. That token also stays valid while there is no lock.
 
 use ringkv_base::codec::reply;
 use ringkv_base::mutation::{Mutation, is_on};
@@ -11,17 +14,19 @@ use ringkv_base::timeouts::RESTORE_LEASE;
 use tokio::time::{Instant, sleep};
 
 use super::acl;
-use super::backup_state::{Values, restored_state, standby_state};
+use super::backup_state::{Values, importing_state, restored_state, standby_state};
 use super::client::state::SessionState;
 use super::config::cluster_settings::{fetch_settings, sharing};
 use super::lock_keeper::{POLL_INTERVAL, patience};
 use super::restore_lock::{BEHIND_SINCE, RestoreLease, SYNC, TIME, TOKEN};
-use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::errors::CommandError;
 use crate::request::context::{Context, Flow};
 use crate::request::deferred::{DeferredContext, infallible};
 use crate::server::Server;
 
+/// The token of all imports. The tool knows it, too.
+const IMPORT_TOKEN: u64 = 1;
 /// How far the restore has come. Only the tool reads this text.
 const POSITION: &str = "restore.position";
 /// The table has room for this beside all settings.
@@ -30,6 +35,8 @@ const POSITION_BYTES_MAX: usize = 16 << 10;
 const STEP_DIVISOR: u32 = 3;
 
 const LOCKED: &str = "LOADING this cluster is a standby or is being restored; `ringkv restore` makes it serve";
+const IMPORTING: &str = "LOADING an import is filling this cluster; if it has failed, repeat it, or send \
+    CAPTURE REPORT RESTORED to go on without the missing keys";
 const REPLACED: &str = "ERR another restore has taken over this cluster";
 const LEASE_OVER: &str = "TRYAGAIN the lease of this connection is over";
 const UNINFORMED: &str = "ERR a restore has locked the cluster, and the sender has not confirmed that";
@@ -38,6 +45,7 @@ const TOO_FEW: &str = "NOQUORUM too few replicas of some keys can be reached and
 enum Action {
     Position,
     Lock,
+    LockForImport,
     Use(u64),
     Note(String, Option<u64>),
 }
@@ -57,7 +65,9 @@ enum Needed {
 pub(crate) fn refusal(server: &Server, state: &SessionState) -> Option<&'static str> {
     let lock = &server.runtime_config.restore_lock;
     match &state.restore_lease {
+        None if lock.token() == IMPORT_TOKEN => Some(IMPORTING),
         None => lock.is_held().then_some(LOCKED),
+        Some(lease) if lease.token == IMPORT_TOKEN && !lock.is_held() => None,
         Some(lease) if lease.token != lock.token() => Some(REPLACED),
         Some(lease) => (Instant::now() >= lease.until).then_some(LEASE_OVER),
     }
@@ -69,10 +79,11 @@ pub(crate) fn check(context: &Context<'_>, spec: &CommandSpec) -> Result<(), Com
     if spec.is_internal() {
         return check_peer(context, spec);
     }
-    let uses_data = spec.flags.intersects(Flags::WRITE | Flags::READONLY | Flags::COUNTED_KEYS)
-        || spec.group == Group::Search
-        || spec.id == CommandId::Sync;
-    let is_refused = uses_data || context.state.restore_lease.is_some() && spec.id != CommandId::Capture;
+    // The operator has to empty the cluster before some imports can be repeated.
+    if refusal == IMPORTING && spec.id == CommandId::FlushAll {
+        return Ok(());
+    }
+    let is_refused = spec.uses_data() || context.state.restore_lease.is_some() && spec.id != CommandId::Capture;
     if is_refused && context.resume_at == 0 { Err(CommandError::text(refusal)) } else { Ok(()) }
 }
 
@@ -99,7 +110,7 @@ pub(super) fn check_report(context: &mut Context<'_>) -> Result<(), CommandError
     }
 }
 
-/// CAPTURE RESTORE POSITION | LOCK | USE token | NOTE position \[milliseconds\].
+/// CAPTURE RESTORE POSITION | LOCK \[IMPORT\] | USE token | NOTE position \[milliseconds\].
 pub(crate) fn serve(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let action = parse(context).ok_or(CommandError::Syntax)?;
     // To its clients, a locked cluster is as good as empty.
@@ -138,6 +149,7 @@ fn parse(context: &Context<'_>) -> Option<Action> {
     match (words.first()?.to_ascii_uppercase().as_str(), &words[1..]) {
         ("POSITION", []) => Some(Action::Position),
         ("LOCK", []) => Some(Action::Lock),
+        ("LOCK", [what]) if what.eq_ignore_ascii_case("IMPORT") => Some(Action::LockForImport),
         ("USE", [token]) => token.parse().ok().map(Action::Use),
         ("NOTE", [position]) => note(position, None),
         ("NOTE", [position, time]) => note(position, Some(time.parse().ok()?)),
@@ -153,7 +165,11 @@ async fn run(server: &Server, state: &mut SessionState, action: Action) -> Resul
     }
     match action {
         Action::Position => return Ok(server.runtime_config.of_cluster.value(POSITION).unwrap_or_default()),
-        Action::Lock => return lock(server).await,
+        Action::Lock => return lock(server, fastrand::u64(IMPORT_TOKEN + 1..), standby_state()).await,
+        Action::LockForImport => {
+            refusal(server, state).map_or(Ok(()), Err)?;
+            return lock(server, IMPORT_TOKEN, importing_state()).await;
+        }
         Action::Use(token) => {
             state.restore_lease = Some(Box::new(RestoreLease { token, until }));
             refusal(server, state).map_or(Ok(()), Err)?;
@@ -163,13 +179,12 @@ async fn run(server: &Server, state: &mut SessionState, action: Action) -> Resul
     Ok("OK".to_owned())
 }
 
-/// Returns the token.
-async fn lock(server: &Server) -> Result<String, String> {
+/// Stores the token together with these `values`, and returns it.
+async fn lock(server: &Server, token: u64, mut values: Values) -> Result<String, String> {
     if !are_quorums(server, |_| true) {
         return Err(TOO_FEW.to_owned());
     }
-    let token = fastrand::u64(1..).to_string();
-    let mut values = standby_state();
+    let token = token.to_string();
     values.push((TOKEN, Some(token.clone())));
     if !server.runtime_config.restore_lock.is_held() {
         // Clients may have written since the last restore.

@@ -205,6 +205,14 @@ impl CommandSpec {
             && matches!(self.group, Group::List | Group::Set | Group::SortedSet | Group::Stream)
     }
 
+    /// Whether it reads or changes keys, or what is derived from them.
+    #[must_use]
+    pub(crate) fn uses_data(&self) -> bool {
+        self.flags.intersects(Flags::WRITE | Flags::READONLY | Flags::COUNTED_KEYS)
+            || self.group == Group::Search
+            || self.id == CommandId::Sync
+    }
+
     /// Whether others notice it: it writes or publishes. Redis calls the latter "may replicate".
     #[must_use]
     pub fn has_effect(&self) -> bool {

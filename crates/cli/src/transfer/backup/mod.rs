@@ -84,7 +84,7 @@ fn write_moment(cluster: &mut Client, pause_ms_max: u32, mut file: &File) -> Res
 }
 
 /// Tells the cluster how a backup or a restore has gone.
-fn report(cluster: &mut Client, words: &[&[u8]]) -> Result<(), Failure> {
+pub(super) fn report(cluster: &mut Client, words: &[&[u8]]) -> Result<(), Failure> {
     match cluster.call(0, &[&[&b"CAPTURE"[..], b"REPORT"], words].concat())? {
         Reply::Simple(_) => Ok(()),
         other => Err(cluster.unexpected("CAPTURE REPORT", &other)),
@@ -92,7 +92,7 @@ fn report(cluster: &mut Client, words: &[&[u8]]) -> Result<(), Failure> {
 }
 
 /// A field of INFO, unless the node leaves it out.
-fn info_field(cluster: &mut Client, section: &str, name: &str) -> Result<Option<String>, Failure> {
+pub(super) fn info_field(cluster: &mut Client, section: &str, name: &str) -> Result<Option<String>, Failure> {
     let reply = cluster.call(0, &[b"INFO", section.as_bytes()])?;
     let text = reply.text().filter(|_| reply.error().is_none()).ok_or_else(|| cluster.unexpected("INFO", &reply))?;
     Ok(text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::to_owned))

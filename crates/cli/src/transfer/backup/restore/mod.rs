@@ -135,7 +135,8 @@ fn put_back(target: &Target, store: &Store, wanted: &PutBack) -> Result<(), Fail
 fn make_standby(target: &Target, store: &Store, filling: Filling) -> Result<(), Failure> {
     let mut cluster = target.connect()?;
     let earlier = Earlier::of(&mut cluster)?;
-    let has_served = !earlier.is_locked && (count_keys(&mut cluster)? > 0 || has_taken_over(&mut cluster, store)?);
+    let has_served =
+        !earlier.is_locked && (scan::count_keys(&mut cluster)? > 0 || has_taken_over(&mut cluster, store)?);
     if has_served && filling.if_used == IfUsed::Skip {
         return print("The cluster is not made a standby, since it has keys or has taken over\n");
     }
@@ -159,7 +160,7 @@ fn fill(target: &Target, store: &Store, choice: &Choice, filling: Filling) -> Re
         }
         return Ok(());
     }
-    let has_keys = count_keys(&mut cluster)? > 0;
+    let has_keys = scan::count_keys(&mut cluster)? > 0;
     let noted = earlier.noted();
     match (next_step(noted, has_keys, filling.if_used == IfUsed::Skip), noted) {
         (Step::Restore, _) => restore.run(&mut cluster, name, false).map(drop),
@@ -172,10 +173,6 @@ fn fill(target: &Target, store: &Store, choice: &Choice, filling: Filling) -> Re
         ))),
         (Step::Refuse, _) => Err(failure(HAS_KEYS)),
     }
-}
-
-fn count_keys(cluster: &mut Client) -> Result<u64, Failure> {
-    Ok(scan::databases(cluster)?.iter().map(|&(_, keys)| keys).sum())
 }
 
 /// The time of the moment that the cluster got from the last restore that has locked it.
@@ -279,7 +276,7 @@ impl Restore<'_> {
         let evictions = EvictionCounts::of(self.target)?;
         let mut standby = Standby::lock(self.target, Some(&route.backup), self.filling.with_setup)?;
         // Clients may have written while the backup was being checked.
-        if !may_delete && count_keys(standby.parts().0)? > 0 {
+        if !may_delete && scan::count_keys(standby.parts().0)? > 0 {
             return standby.unlock().and(Err(failure(HAS_KEYS)));
         }
         let has_evicted = self.replace(standby, name, (route, &position), &mut check)?;
@@ -317,7 +314,7 @@ impl Restore<'_> {
         standby.apply(&route, &self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
         let has_evicted = standby.position.has_evicted;
         standby.release(&self.warnings).map_err(|failure| with_advice(failure, REPEAT))?;
-        let count = count_keys(&mut self.target.with_members()?.connect()?)?;
+        let count = scan::count_keys(&mut self.target.with_members()?.connect()?)?;
         print(&format!("The cluster serves, with {}\n", keys(count))).map(|()| has_evicted)
     }
 
