@@ -24,6 +24,7 @@ use std::sync::Arc;
 use ringkv_base::config::ServerConfig;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::WallClock;
+use ringkv_base::timeouts::NEW_DIRECTORY_PAUSE;
 use ringkv_base::tls::Tls;
 use ringkv_base::util::task;
 use ringkv_cli::ServeOptions;
@@ -31,7 +32,7 @@ use ringkv_cluster::disk::warn_of_redis_files;
 use ringkv_cluster::node::addresses::announce::Announcer;
 use ringkv_cluster::node::{DiskThread, Node};
 use ringkv_cluster::replica::FastPaths;
-use ringkv_command::{KillToken, Server, ServerOptions};
+use ringkv_command::{KillToken, PauseScope, Server, ServerOptions};
 use ringkv_peer::{LinkOptions, LocalNode, Release, RespCommunicator};
 use tokio::net::TcpListener;
 
@@ -130,6 +131,9 @@ impl RunningNode {
         server.runtime_config.reserve_open_files(server.replica.topology.members().len() - 1)?;
         let sentinel_port = SentinelPort::open(&server).await?;
         log_startup(&server, address);
+        if server.node.history.may_be_founder_with_new_disk() && address.port() != 0 {
+            server.pause.begin(PauseScope::All, NEW_DIRECTORY_PAUSE);
+        }
         instance.start();
         let sentinel = Arc::clone(&sentinel_port.monitor);
         let node = Self { server, address, instance, sentinel, stop_listeners: KillToken::default(), disk_thread };

@@ -460,6 +460,7 @@ impl Session {
         self.batch.acks.begin_batch(&mut self.batch.out);
         let (node, replica) = (&self.server.node, &self.server.replica);
         self.batch.checks_writes = node.refuses_writes()
+            | node.history.is_kept_out()
             | node.subscriptions.events.active().is_some()
             | self.server.runtime_config.restore_lock.is_held()
             | self.state.restore_lease.is_some();

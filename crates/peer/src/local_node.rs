@@ -65,6 +65,11 @@ pub trait LocalNode: Send + Sync + 'static {
         None
     }
 
+    /// Whether `peer` would serve as a cluster of its own if it started without its data. It is then dialled at short intervals.
+    fn is_founder(&self, _peer: NodeNumber) -> bool {
+        false
+    }
+
     /// The name of `peer`, for the log.
     fn name_of(&self, peer: NodeNumber) -> NodeId;
 }

@@ -34,6 +34,22 @@ fn the_first_node_with_a_new_disk_and_writes_is_refused_until_it_joins_again() {
 }
 
 #[test]
+fn the_first_node_with_a_new_disk_is_found_by_the_others_before_it_serves() {
+    let machine = Machine::new();
+    let [first, _others @ ..] = machine.grow();
+    drop(first);
+    fs::remove_dir_all(machine.directory.path().join("d0")).unwrap();
+    wait_until("it is missed", || machine.ask(1, &["INFO", "ring"]).text().contains("peers_up:1"));
+
+    let _first = machine.first("");
+    let increment = || match machine.ask(0, &["INCR", "orders"]) {
+        Reply::Integer(count) => Some(count),
+        _ => None,
+    };
+    assert_eq!(poll("an increment", TIMEOUT, increment), 1001);
+}
+
+#[test]
 fn a_node_that_could_not_serve_is_not_admitted() {
     let machine = Machine::new();
     for (name, text) in [("right", "0123456789abcdef"), ("wrong", "wrong")] {

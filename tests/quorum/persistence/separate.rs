@@ -77,6 +77,13 @@ async fn the_first_node_is_kept_out_after_a_flush_a_restart_or_a_run_without_a_d
         start_until_counting(&cluster, &[1, 2]).await;
         assert_kept_out(&cluster, &[0], &[1, 2]).await;
         assert!(cluster.indices().all(|node| cluster.node(node).local().history.separate_nodes() == ["node-1"]));
+        let mut client = cluster.connect(0);
+        for command in ["GET k1", "SET k1 alone", "READY"] {
+            assert!(client.last_reply(&[command]).await.starts_with("-CLUSTERDOWN this node has taken writes apart"));
+        }
+        (1..3).for_each(|node| cluster.stop(node));
+        cluster.sleep_ms(6_000).await;
+        assert_eq!(client.last_reply(&["SET k1 alone"]).await, "+OK", "the operator has chosen its data");
     }
 }
 

@@ -143,6 +143,10 @@ impl LocalNode for Node {
         self.addresses.moved_to(peer, uses_tls)
     }
 
+    fn is_founder(&self, peer: NodeNumber) -> bool {
+        self.replica.topology.initial().numbers().eq([peer])
+    }
+
     fn name_of(&self, peer: NodeNumber) -> NodeId {
         self.replica.topology.name(peer).into()
     }

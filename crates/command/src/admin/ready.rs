@@ -14,6 +14,7 @@ use ringkv_base::health::verdict::UNSUPPORTED_RELEASE;
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
 use ringkv_base::topology::{Quorum, Role};
 use ringkv_cluster::node::SyncProgress;
+use ringkv_cluster::node::history::KEPT_OUT;
 use ringkv_cluster::node::pace::Slowness;
 use ringkv_peer::LinkState;
 
@@ -39,6 +40,9 @@ pub fn not_ready_reason(server: &Server) -> Option<String> {
     }
     if let Some(member) = replica.awaited_upgrade() {
         return Some(format!("ERR {member} {UNSUPPORTED_RELEASE}"));
+    }
+    if node.history.is_kept_out() {
+        return Some(KEPT_OUT.to_owned());
     }
     match node.membership.state().member(replica.number).map(|member| member.role) {
         Some(Role::Active | Role::Leaving) => {}

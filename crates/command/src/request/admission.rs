@@ -2,14 +2,14 @@
 
 use ringkv_base::codec::reply;
 use ringkv_base::memory::working::SMALL_BYTES;
-
-use crate::admin::standby;
+use ringkv_cluster::node::history::KEPT_OUT;
 
 use super::context::Context;
 use crate::admin::acl;
 use crate::admin::client::connection::requires_auth_for;
 use crate::admin::client::monitor;
 use crate::admin::persistence::check_write;
+use crate::admin::standby;
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::data::key::databases;
 use crate::data::key::qualify::parse_database;
@@ -43,6 +43,9 @@ impl Context<'_> {
         acl::check(self, spec)?;
         pubsub::check_allowed(self.state, spec)?;
         if self.batch.checks_writes {
+            if spec.uses_data() && !spec.is_internal() && self.server.node.history.is_kept_out() {
+                return Err(CommandError::text(KEPT_OUT));
+            }
             standby::check(self, spec)?;
             check_write(self, spec)?;
             self.note_pressure(spec);

@@ -36,6 +36,13 @@ pub(super) enum ConnectError {
     InvalidReply(#[from] ReadError),
 }
 
+impl ConnectError {
+    /// Whether the peer's machine has said that nothing listens there.
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(self, Self::Unreachable(error) if error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+}
+
 /// A connection to a peer, and what has arrived on it.
 pub(super) struct Connection {
     pub(super) stream: Stream,

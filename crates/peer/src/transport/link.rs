@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use ringkv_base::codec::DecodeLimits;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::WallClock;
+use ringkv_base::timeouts::FOUNDER_DIAL_INTERVAL;
 use ringkv_base::tls::Tls;
 use ringkv_base::util::threads::Threads;
 use ringkv_base::util::wakeups::when_woken;
@@ -127,9 +128,16 @@ impl Link {
         }
     }
 
-    async fn connect_and_serve(&self, backoff: &mut Backoff) {
+    /// Returns how long to wait before the next attempt.
+    async fn connect_and_serve(&self, backoff: &mut Backoff) -> Duration {
+        let mut wait_max = Duration::MAX;
         match dial(&self.status_cell, &self.options).await {
-            Err(error) => self.status_cell.connect_failed(&error),
+            Err(error) => {
+                self.status_cell.connect_failed(&error);
+                if error.is_refused() && self.status_cell.node().is_founder(self.status_cell.peer()) {
+                    wait_max = FOUNDER_DIAL_INTERVAL;
+                }
+            }
             Ok((connection, hello_reply, clock)) => {
                 self.open(&hello_reply, clock);
                 let opened = Instant::now();
@@ -139,6 +147,7 @@ impl Link {
             }
         }
         self.status_cell.forget_dialback_key();
+        backoff.next().min(wait_max)
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
@@ -381,8 +390,8 @@ impl Link {
         let mut backoff = Backoff::new(self.options.endpoint.as_ref().map_or_else(random_seed, Endpoint::seed));
         let keep_connected = async {
             loop {
-                self.connect_and_serve(&mut backoff).await;
-                self.status_cell.wait_to_redial(backoff.next()).await;
+                let wait = self.connect_and_serve(&mut backoff).await;
+                self.status_cell.wait_to_redial(wait).await;
             }
         };
         tokio::select! {

@@ -4,13 +4,13 @@
 //! others, as the first node of a grown cluster does alone, they take writes that know nothing of the cluster's data.
 //! These have the newer versions, so a merge would let them overwrite those data. Such a node is *separate*. Its cluster
 //! id cannot show that, because it has none or the same. So each `Hello` has the sender's [`History`], and the node that
-//! is dialled judges both sides before any data or flush marker passes.
+//! is dialled judges both sides before any data or flush marker passes. While it is refused, a separate node serves no data.
 //!
 //! A node without writes is never separate: it takes the id and the members of the others, and catches up.
 
 pub mod cluster_id;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -26,6 +26,10 @@ use tokio::time::Instant;
 
 use crate::disk::{Disk, Origin};
 use crate::replica::Replica;
+
+/// The error for the clients of a node that is kept out.
+pub const KEPT_OUT: &str = "CLUSTERDOWN this node has taken writes apart from its cluster, and lacks that cluster's \
+    data; start it with an empty directory, or stop the nodes that dial it";
 
 /// For how long a refusal is reported. A node that is refused dials again within a second.
 const REPORTED_FOR: Duration = Duration::from_secs(5);
@@ -45,6 +49,8 @@ pub struct NodeHistory {
     newest_marker: AtomicU64,
     /// For each node, when it last refused another one because it has itself taken writes as a cluster of its own.
     separate_at: NodeTable<Mutex<Option<Instant>>>,
+    /// Whether `separate_at` has a time for this node, so that a batch of requests need not lock it.
+    was_ever_kept_out: AtomicBool,
 }
 
 /// The cluster as one node knows it.
@@ -91,6 +97,7 @@ impl NodeHistory {
             newest_of_peers: AtomicU64::new(0),
             newest_marker: AtomicU64::new(0),
             separate_at: NodeTable::new(replica.config.nodes.len()),
+            was_ever_kept_out: AtomicBool::new(false),
             replica,
         }
     }
@@ -193,8 +200,20 @@ impl NodeHistory {
         }
     }
 
+    /// Whether this is a single node whose directory has no data. It cannot know whether a cluster has grown from it.
+    pub fn may_be_founder_with_new_disk(&self) -> bool {
+        self.replica.topology.is_single_node() && self.loaded.is_some_and(|loaded| !loaded.has_writes())
+    }
+
+    /// Whether this node has lately been kept out by the members of its cluster. It serves no data then, since it lacks theirs.
+    #[inline]
+    pub fn is_kept_out(&self) -> bool {
+        self.was_ever_kept_out.load(Ordering::Relaxed) && self.was_separate_within(self.replica.number, REPORTED_FOR)
+    }
+
     /// Notes that `node`, which may be this one, has just found itself separate.
     pub(super) fn note_separate(&self, node: NodeNumber) {
+        self.was_ever_kept_out.fetch_or(node == self.replica.number, Ordering::Relaxed);
         *self.separate_at[node.as_usize()].lock() = Some(Instant::now());
         self.replica.cluster_changed.notify_waiters();
     }

@@ -63,7 +63,7 @@ impl Pause {
     }
 
     /// Begins a pause, or extends the current one in time and scope. It never becomes shorter or narrower.
-    pub(crate) fn begin(&self, scope: PauseScope, duration: Duration) {
+    pub fn begin(&self, scope: PauseScope, duration: Duration) {
         let mut latest = self.latest.lock();
         let current = latest.filter(|latest| !latest.remaining().is_zero());
         let (scope, duration) =
@@ -116,11 +116,12 @@ impl Pause {
 
 impl PauseScope {
     /// Whether the command of `request` may have to wait. Requests that will be refused do not wait, nor does
-    /// CLIENT UNPAUSE, which ends the pause. (In Redis it waits too if all commands do.)
+    /// the handshake of a peer, or CLIENT UNPAUSE, which ends the pause. (In Redis it waits too if all commands do.)
     #[must_use]
     pub(crate) fn applies_to(self, request: &Request<'_>) -> bool {
         table::resolve(request.args()).is_ok_and(|spec| {
             spec.id != CommandId::ClientUnpause
+                && !spec.is_internal()
                 && (self == Self::All || spec.has_effect() || spec.id == CommandId::Exec)
         })
     }

@@ -17,6 +17,7 @@ pub(crate) mod watch;
 use bytes::Bytes;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
+use ringkv_cluster::node::history::KEPT_OUT;
 use tokio::time::Instant;
 
 use crate::admin::standby;
@@ -128,6 +129,7 @@ impl Context<'_> {
         }
         if self.batch.checks_writes
             && let Some(refusal) = standby::refusal(self.server, self.state)
+                .or_else(|| self.server.node.history.is_kept_out().then_some(KEPT_OUT))
                 .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(self.server, &args)))
         {
             return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {refusal}")));
