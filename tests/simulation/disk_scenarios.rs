@@ -24,7 +24,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::RefusedWritesAreLogged => Some(a_refused_write_does_not_return_from_the_log),
         Mutation::ProofIgnoresDisk => Some(a_tombstone_stays_while_a_disk_has_the_value),
         Mutation::SyncingLogsPosition => Some(an_old_copy_is_set_aside_even_after_all_nodes_were_stopped),
-        Mutation::DamagedCopyOutdatesPeers => Some(damage_on_all_replicas_loses_nothing_that_one_of_them_has),
+        Mutation::DamagedCopyOutdatesPeers | Mutation::DamagedCopiesAreMerged => {
+            Some(damage_on_all_replicas_waits_for_the_operator_and_loses_nothing_that_one_of_them_has)
+        }
         Mutation::LaggingPeerOutdatesSnapshot => Some(a_peer_that_is_behind_outdates_no_snapshot),
         _ => None,
     }
@@ -256,7 +258,7 @@ async fn damage_that_hits_a_delete_does_not_bring_the_key_back() {
 
 /// Each node loses another key. Even if each has run alone first, and so has replaced its damaged files.
 #[tokio::test(start_paused = true)]
-async fn damage_on_all_replicas_loses_nothing_that_one_of_them_has() {
+async fn damage_on_all_replicas_waits_for_the_operator_and_loses_nothing_that_one_of_them_has() {
     let keys = ["first key", "second key", "third key"];
     for runs_alone in [false, true] {
         let cluster = setup(AppendFsync::EverySec).start().await;
@@ -280,6 +282,18 @@ async fn damage_on_all_replicas_loses_nothing_that_one_of_them_has() {
                 cluster.stop(node);
             }
         }
+        cluster.start_all();
+        cluster.sleep_ms(5_000).await;
+        assert!(cluster.indices().all(|node| cluster.is_syncing(node)), "any write or deletion may be lost");
+
+        cluster.stop(0);
+        let mut files = cluster.directory(0).files();
+        files.insert("accept-damage".to_owned(), Vec::new());
+        cluster.set_directory(0, Some(SimulatedDirectory::with_files(files)));
+        cluster.start(0);
+        cluster.until_in_sync().await;
+        // The damage is over, so no node waits again.
+        cluster.indices().for_each(|node| cluster.stop(node));
         start_all(&cluster).await;
         for node in cluster.indices() {
             assert!(keys.iter().all(|key| cluster.value_at(node, key).is_some()), "node {node}, {runs_alone}");

@@ -77,6 +77,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ScriptListsOwnCopies
         | Mutation::DecliningNodeStaysInSync
         | Mutation::CopiesTakeNoRoom
+        | Mutation::DamagedCopiesAreMerged
+        | Mutation::StepOfTransactionIsNotSynced
+        | Mutation::KeyLeavesUnsyncedTransaction
         | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],

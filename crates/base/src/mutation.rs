@@ -405,6 +405,12 @@ mutations! {
     CeilingIsNotRaised,
     /// The writes of a transaction leave their proposer before its intent is synced.
     WriteOvertakesOwnIntent,
+    /// Without `appendfsync always`, a transaction in two rounds takes its next step before the last one is synced.
+    StepOfTransactionIsNotSynced,
+    /// Without `appendfsync always`, one key of a transaction reaches another node before the transaction is synced.
+    KeyLeavesUnsyncedTransaction,
+    /// Replicas whose files are all damaged merge them and count.
+    DamagedCopiesAreMerged,
     /// A node that is syncing does not show what it has loaded.
     SyncingHoldNothing,
     /// With `appendfsync always`, replies do not wait for the disk.

@@ -22,7 +22,11 @@ use super::entry_reader::{Item, ReadError, read_entries};
 use super::header::{FileName, Header, Identity, LogEnd, Origin};
 use super::spill::LoadLimit;
 use super::voucher::CEILING_NODE;
-use super::{Directory, OpenError};
+use super::{ACCEPT_DAMAGE, Directory, OpenError};
+
+/// The position of this node, which cannot exist, is not the default from the discovery of damage until the node has caught up.
+/// So the damage is remembered when the damaged files have been replaced. The last position in the log counts.
+pub(super) const DAMAGE_NODE: NodeNumber = NodeNumber(NodeNumber::LIMIT - 3);
 
 /// What a directory held besides the contents of the store.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +42,8 @@ pub struct Loaded {
     pub(crate) positions: VecMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
     pub damage: Vec<String>,
+    /// Whether the operator lets the node go on with what is left of damaged files.
+    pub(super) is_damage_accepted: bool,
     /// The files that were loaded.
     pub(super) files: Vec<FileName>,
     pub(super) end: LogEnd,
@@ -73,7 +79,9 @@ pub(super) fn load<'a>(
     limit: Option<LoadLimit<'a>>,
     now: UnixMs,
 ) -> Result<Loaded, OpenError> {
-    let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
+    let listed = directory.list()?;
+    let is_damage_accepted = listed.iter().any(|name| name == ACCEPT_DAMAGE);
+    let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
     sort::ascending(&mut names);
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
@@ -123,9 +131,12 @@ pub(super) fn load<'a>(
     if !loader.loaded.damage.is_empty() && !is_on(Mutation::DamagedCopyOutdatesPeers) {
         loader.loaded.positions.retain(|&node, _| node == identity.node);
     }
+    if !loader.loaded.damage.is_empty() {
+        loader.loaded.positions.insert(DAMAGE_NODE, LogPosition { sequence: 1, ..LogPosition::default() });
+    }
     let newest = loader.replay.finish();
     loader.limit.map_or(Ok(()), LoadLimit::finish)?;
-    Ok(Loaded { newest, ..loader.loaded })
+    Ok(Loaded { newest, is_damage_accepted, ..loader.loaded })
 }
 
 /// The first slot that none of these parts has.
@@ -235,7 +246,8 @@ impl Loader<'_> {
                     }
                     if !is_own || is_valid && !self.has_gap {
                         let known = self.loaded.positions.get_or_insert_default(node);
-                        *known = if node == CEILING_NODE { position } else { position.max(*known) };
+                        *known =
+                            if node == CEILING_NODE || node == DAMAGE_NODE { position } else { position.max(*known) };
                     }
                 }
                 Item::Entry(entry, end) if self.limit.as_ref().is_some_and(LoadLimit::wants_stubs) => {

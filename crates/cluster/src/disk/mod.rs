@@ -41,7 +41,7 @@ pub(crate) use writer::NodeState;
 pub use writer::Writer;
 
 /// A file of this name lets a single node start once from a damaged directory.
-const ACCEPT_DAMAGE: &str = "accept-damage";
+pub(crate) const ACCEPT_DAMAGE: &str = "accept-damage";
 
 /// Why a node cannot use its directory. None of its data has been changed.
 #[derive(Debug, thiserror::Error)]

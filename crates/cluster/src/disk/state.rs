@@ -22,7 +22,7 @@ use ringkv_store::{Entry, Journal};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::load::Loaded;
+use super::load::{DAMAGE_NODE, Loaded};
 use super::log::Log;
 use super::schedule::log_room;
 use super::voucher::Voucher;
@@ -392,6 +392,18 @@ impl Disk {
     pub(crate) fn log_position(&self, node: NodeNumber, position: LogPosition) {
         if self.shared.lock().positions.insert(node, position) != Some(position) {
             self.journal.append(&Entry::Position { node, position });
+        }
+    }
+
+    /// Whether this process or an earlier one has found damage, and neither a catch-up nor the operator has ended that.
+    pub fn has_open_damage(&self) -> bool {
+        self.position_of(DAMAGE_NODE) != LogPosition::default() && !self.loaded.is_damage_accepted
+    }
+
+    /// Notes that the node has caught up, so that it lacks nothing of what damaged files have lost.
+    pub(crate) fn close_damage(&self) {
+        if self.position_of(DAMAGE_NODE) != LogPosition::default() {
+            self.log_position(DAMAGE_NODE, LogPosition::default());
         }
     }
 

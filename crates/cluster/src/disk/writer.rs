@@ -84,7 +84,7 @@ impl Writer {
         let loaded = load::load(&*directory, &identity, store, limit, now)?;
         if let Some(damage) = loaded.damage.first()
             && identity.is_alone
-            && !directory.list()?.iter().any(|name| name == ACCEPT_DAMAGE)
+            && !loaded.is_damage_accepted
         {
             return Err(OpenError::Damaged(damage.clone()));
         }

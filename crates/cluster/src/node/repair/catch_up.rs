@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
 use ringkv_base::version::Incarnation;
 use ringkv_peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest, SlotContent};
@@ -16,6 +17,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::fetch::{FetchResult, Fetcher, Purpose};
+use crate::disk::ACCEPT_DAMAGE;
 use crate::node::{LogReports, Node};
 use crate::replica::{FanOut, IntactLog, Patience, Replica, SourceState, SyncingSpan, is_in_sync};
 
@@ -37,7 +39,12 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
         tokio::select! {
             biased;
             () = syncing.until_setback() => {}
-            () = catch_up(&local, &peers) => syncing.until_setback().await,
+            () = catch_up(&local, &peers) => {
+                if let Some(disk) = local.persistence.disk() {
+                    disk.close_damage();
+                }
+                syncing.until_setback().await;
+            }
         }
     }
 }
@@ -94,7 +101,9 @@ struct CatchUpState {
     round: u32,
     /// The members that are not waited for: an operator has declared them dead, or they hold nothing of this cluster.
     lost: Vec<NodeNumber>,
-    /// The nodes that the log last named as awaited, and when.
+    /// Whether this node's files have lost something, so that only a replica that is in sync can show what that was.
+    is_damaged: bool,
+    /// What the log last said that this node waits for, and when.
     last_report: Option<(String, Instant)>,
     fetcher: Fetcher,
 }
@@ -108,6 +117,8 @@ impl CatchUpState {
             open_slots: BTreeMap::new(),
             round: 0,
             lost: Vec::new(),
+            is_damaged: local.persistence.disk().is_some_and(|disk| disk.has_open_damage())
+                && !is_on(Mutation::DamagedCopiesAreMerged),
             last_report: None,
             fetcher: Fetcher::new(Arc::clone(local), Arc::clone(&peers), Purpose::CatchUp),
             local: Arc::clone(local),
@@ -252,9 +263,14 @@ impl CatchUpState {
         let sources = self.others(slot);
         // A slot that has only fallen behind is one of the replicas that it needs.
         let needed = replica.topology.quorum.catch_up_quorum() - u16::from(!replica.syncing.has_forgotten(slot));
-        if is_in_sync(&sources, needed) {
+        if is_in_sync(&sources, needed) && !self.awaits_whole_replica(&sources) {
             replica.syncing.set_in_sync(slot);
         }
+    }
+
+    /// Whether these other replicas of a slot may all be damaged, too. A whole one catches up without waiting for this node.
+    fn awaits_whole_replica(&self, sources: &[SourceState]) -> bool {
+        self.is_damaged && !sources.is_empty() && !sources.contains(&SourceState::Merged)
     }
 
     fn is_away(&self, node: NodeNumber) -> bool {
@@ -294,21 +310,36 @@ impl CatchUpState {
         true
     }
 
-    /// Logs for which nodes this one waits, when these are others than before and once in each `sync_timeout`.
+    /// Logs what this node waits for, when that has changed and once in each `sync_timeout`.
     fn report_wait(&mut self) {
+        let Some(wait) = self.describe_wait() else { return };
+        let interval = self.replica.config.sync_timeout().unwrap_or(Duration::MAX);
+        let is_known = |(reported, at): &(String, Instant)| *reported == wait && at.elapsed() < interval;
+        if !self.last_report.as_ref().is_some_and(is_known) {
+            tracing::warn!("{wait}");
+            self.last_report = Some((wait, Instant::now()));
+        }
+    }
+
+    /// What this node waits for and how an operator can end the wait, if it may not end by itself.
+    fn describe_wait(&self) -> Option<String> {
         let replica = &self.replica;
         let is_needed = |node| replica.shared_with(node).iter().any(|&slot| replica.syncing.contains(slot));
         let awaited = replica.topology.numbers().filter(|&node| self.is_away(node) && is_needed(node));
         let names = awaited.map(|node| replica.topology.name(node)).collect::<Vec<_>>().join(",");
-        let interval = replica.config.sync_timeout().unwrap_or(Duration::MAX);
-        let is_known = |(reported, at): &(String, Instant)| *reported == names && at.elapsed() < interval;
-        if !names.is_empty() && !self.last_report.as_ref().is_some_and(is_known) {
-            tracing::warn!(
+        if !names.is_empty() {
+            return Some(format!(
                 "this node waits for {names}, which may have writes that no other node has; start them, or if they \
                  are lost for good, go on with `ringkv recover --dead {names}`"
-            );
-            self.last_report = Some((names, Instant::now()));
+            ));
         }
+        (self.is_damaged && self.round > REPEAT_ROUNDS).then(|| {
+            format!(
+                "this node has found damaged files, and waits for a replica that is in sync; if all replicas are \
+                 damaged, restore a backup, or restart them with a file named {ACCEPT_DAMAGE} in their directories \
+                 to merge what is left"
+            )
+        })
     }
 
     /// The state of a node that is syncing. A process that was syncing before has been so all the time.

@@ -63,7 +63,8 @@ impl Report<'_> {
         };
         self.field("disk_state", state);
         self.field("disk_unwell", u8::from(status.health != Health::Well));
-        self.field("disk_damage_found", disk.map_or(0, |disk| disk.loaded.damage.len()));
+        let damaged_places = |disk: &Disk| disk.loaded.damage.len().max(disk.has_open_damage().into());
+        self.field("disk_damage_found", disk.map_or(0, damaged_places));
         if let Some(free) = *self.server.free_disk_bytes.lock() {
             self.field("disk_free_bytes", free);
             // The log grows to the size of a snapshot, and both stay until the next snapshot is written.
