@@ -41,12 +41,20 @@ pub(crate) struct PrepareFlags {
     pub(crate) is_cached: bool,
     /// Whether further replies are awaited while too few show the newest long value.
     pub(crate) awaits_holders: bool,
+    /// Whether a replica has asked for the value, so that its reply is awaited even if the value is short.
+    pub(crate) is_repair: bool,
 }
 
 impl PrepareFlags {
     /// Those of a first attempt.
-    pub(crate) const TENTATIVE: Self =
-        Self { force: false, needs_value: true, needs_tree: false, is_cached: false, awaits_holders: false };
+    pub(crate) const TENTATIVE: Self = Self {
+        force: false,
+        needs_value: true,
+        needs_tree: false,
+        is_cached: false,
+        awaits_holders: false,
+        is_repair: false,
+    };
 }
 
 /// A replica's reply to a prepare.
@@ -122,7 +130,7 @@ pub(crate) struct PrepareProgress {
     fence: Option<Hlc>,
     /// The replicas whose newest record has no value.
     without_value: SmallVec<[usize; 2]>,
-    /// Replicas whose reply is awaited if the value is long, even if the others are enough.
+    /// Replicas whose reply is awaited for a long value or a repair, even if the others are enough.
     required_replies: SmallVec<[usize; 2]>,
 }
 
@@ -170,7 +178,7 @@ impl PrepareProgress {
             self.options.flags.awaits_holders && self.has_long_value() && holders() < usize::from(self.needed)
                 || self.options.wanted.is_some() && self.wanted.is_none();
         needs_any && self.replicas.contains(&ReplicaState::Awaited)
-            || self.has_long_value() && self.required_replies.iter().any(is_awaited)
+            || (self.has_long_value() || self.options.flags.is_repair) && self.required_replies.iter().any(is_awaited)
     }
 
     /// Sets the ballot: the version that the update is going to write.

@@ -149,9 +149,9 @@ impl Proposal {
         let needs_value = !members.all(|member| member.traits.contains(Traits::IGNORES_VALUES));
         let settles = updates[0].command.action == Action::Settle;
         // Others wait for a transaction to be settled, so that does not give way to them.
-        let flags = PrepareFlags { force: settles, needs_value, ..PrepareFlags::TENTATIVE };
-        let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);
-        let rewrite = if is_repaired { Rewrite::IfLacking } else { Rewrite::Never };
+        let is_repair = updates.iter().any(|update| update.command.action == Action::Repair);
+        let flags = PrepareFlags { force: settles, needs_value, is_repair, ..PrepareFlags::TENTATIVE };
+        let rewrite = if is_repair { Rewrite::IfLacking } else { Rewrite::Never };
         let first = &updates[0].command;
         let began_alone = updates.len() == 1 && keys.len() <= first.keys.len();
         let key = |name: Bytes| {
