@@ -244,3 +244,20 @@ fn a_snapshot_of_one_large_slot_keeps_no_loaded_values() {
         "SingleNode,MemoryLimit,ColdValues,Events,ChangeOfRules,StalledBackup,FullDisk,Cache,Backlog,MassDeletion";
     assert_holds(features, 784_111_605..784_111_606);
 }
+
+#[test]
+fn the_repair_of_a_short_value_waits_for_the_replica_that_has_asked_for_it() {
+    let features = "SyncAlways,Events,NoHints,Distance,Crash,Isolation,LinkResets,SlowNode,Cache,SmallKeys,BusyKeys,\
+        Listings,Invalidations";
+    assert_holds(features, 830_043..830_044);
+}
+
+#[test]
+fn a_single_node_with_rules_shows_no_write_before_the_transaction_that_it_follows() {
+    assert_holds("SingleNode,SyncAlways,ChangeOfRules,SlowDisk,AllCommands", 830_099..830_100);
+}
+
+#[test]
+fn a_single_node_with_rules_writes_several_keys_in_one_step() {
+    assert_holds("SingleNode,SyncAlways,ChangeOfRules,AllCommands", 830_426..830_427);
+}

@@ -6,6 +6,7 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
 use ringkv_base::value::ValueInfo;
+use ringkv_base::version::Version;
 use ringkv_peer::{Health, PeerRequest, ReadRecord, ReadValue, Summary};
 use smallvec::SmallVec;
 
@@ -165,6 +166,10 @@ impl ConsistentHashingKvStore {
         let summary = |info| summary(info).map(ReadValue::Summary);
         let store = &self.replica.store;
         let found = match quorum.read {
+            // The only replica has to keep the order of one Redis, so it hides a write that follows an open transaction.
+            1 if quorum.replicas == 1 => store
+                .read_accepted(slot, key, true, now, |lookup| copy_record(lookup, summary))
+                .ok_or_else(Version::default),
             1 => Ok(store.read(slot, key, now, |lookup| copy_record(lookup, summary))),
             _ => store.read_decided(slot, key, true, now, |lookup| copy_record(lookup, summary)),
         };

@@ -42,7 +42,9 @@ pub(crate) fn write_at_once(context: &mut Context<'_>, spec: &CommandSpec) -> Op
     let write = LongWrite { keys: positions.len(), added_bytes: if is_deletion { 0 } else { request.frame_len() } };
     let is_long = write.keys > KEYS_AT_ONCE || write.added_bytes >= LARGE_BULK_BYTES;
     let waiting_write = (is_long && memory.limit() > 0).then_some(write);
-    let is_possible = server.replica.decides_doubts()
+    // A single node that has changed serves its clients as a cluster does, and no request of it is ever in doubt.
+    let is_single = server.replica.topology.quorum.replicas == 1 && server.replica.topology.is_fully_replicated();
+    let is_possible = (server.replica.decides_doubts() || is_single)
         && server.coordinator.is_within_transaction_limits(positions.len(), request.frame_len())
         && waiting_write.is_none_or(|write| memory.fits_long_write(write));
     let motive = if is_deletion { Motive::Deletion } else { Motive::SeveralKeys };
