@@ -1,5 +1,6 @@
 //! What nodes know of each other's liveness and clocks.
 
+use ringkv::config::AppendFsync;
 use ringkv::peer::Health;
 
 use super::*;
@@ -62,19 +63,33 @@ async fn a_clock_is_measured_again_and_the_quickest_sample_believed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_hangs_at_one_replica_fails_no_request() {
-    for hanging in 0..3 {
-        let cluster = Setup { disks: Some(ringkv::config::AppendFsync::EverySec), ..three() }.start().await;
-        cluster.set_disk_hangs(hanging, true);
-        let (mut count, mut while_slow) = (0, 0);
-        while while_slow < 6 {
-            count += 1;
-            let node = count % 3;
-            assert!(cluster.set(node, "k", "v").await.is_done());
-            assert_eq!(cluster.call(node, "INCR counter").await, ClientReply::value(&format!(":{count}")));
-            while_slow += usize::from(!cluster.node(hanging).replica().is_disk_well());
-            cluster.sleep_ms(100).await;
+async fn a_disk_that_hangs_at_one_replica_fails_no_request_of_the_others() {
+    for appendfsync in [AppendFsync::Always, AppendFsync::EverySec] {
+        for hanging in 0..3 {
+            let cluster = Setup { disks: Some(appendfsync), ..three() }.start().await;
+            cluster.set_disk_hangs(hanging, true);
+            let mut count = 0;
+            let mut while_slow = 0;
+            while while_slow < 6 {
+                count += 1;
+                let node = (hanging + 1 + count % 2) % 3;
+                assert!(cluster.set(node, "k", "v").await.is_done());
+                assert_eq!(cluster.call(node, "INCR counter").await, ClientReply::value(&format!(":{count}")));
+                while_slow += usize::from(!cluster.node(hanging).replica().is_disk_well());
+                cluster.sleep_ms(100).await;
+            }
+            assert!(cluster.set(hanging, "k", "v").await.is_done(), "the others have the write");
         }
-        assert_eq!(cluster.node(hanging).local().persistence.disk().unwrap().status().overdue_writes, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_reply_goes_on_without_the_logs_of_a_quorum() {
+    for hanging in [0, 1] {
+        let cluster = Setup { disks: Some(AppendFsync::EverySec), ..three() }.start().await;
+        cluster.isolate(2);
+        cluster.until_unlinked(2).await;
+        cluster.set_disk_hangs(hanging, true);
+        assert!(!cluster.set(0, "k", "v").await.is_done(), "the disk of {hanging} hangs");
     }
 }

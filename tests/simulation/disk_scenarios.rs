@@ -70,12 +70,13 @@ async fn a_syncing_node_shows_what_only_its_disk_has() {
     set(&cluster, "deleted", "old").await;
     cluster.sleep_ms(1_100).await;
     cluster.isolate(2);
-    cluster.set_disk_hangs(1, true);
+    let before_the_write = SimulatedDirectory::with_files(cluster.directory(1).files());
+    cluster.set_sync_hangs(1, true);
     set(&cluster, "k", "new").await;
     assert!(cluster.delete(0, "deleted").await.is_done());
     cluster.stop(0);
-    cluster.cut_power(1, 0);
-    cluster.set_disk_hangs(1, false);
+    cluster.replace_directory(1, Some(before_the_write));
+    cluster.set_sync_hangs(1, false);
     start_all(&cluster).await;
     for node in cluster.indices() {
         assert_eq!((cluster.value_at(node, "k").as_deref(), cluster.value_at(node, "deleted")), (Some("new"), None));

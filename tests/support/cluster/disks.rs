@@ -26,7 +26,10 @@ pub(super) struct TestDisk {
     /// `None` if the node runs without one from its next start on.
     directory: Mutex<Option<SimulatedDirectory>>,
     writer: Mutex<Option<Writer>>,
+    /// Whether no system call returns.
     hangs: AtomicBool,
+    /// Whether no sync returns, while the log's own thread still appends.
+    sync_hangs: AtomicBool,
 }
 
 impl TestDisk {
@@ -52,7 +55,7 @@ impl TestDisk {
 
     async fn run(self: Arc<Self>, node: ClusterNode) {
         while !node.died.is_cancelled() {
-            if !self.hangs.load(Ordering::Relaxed) {
+            if !self.hangs.load(Ordering::Relaxed) && !self.sync_hangs.load(Ordering::Relaxed) {
                 node.local().write_to_disk(self.writer.lock().unwrap().as_mut().unwrap());
             }
             for _ in 0..WRITES_PER_STEP {
@@ -168,6 +171,10 @@ impl TestCluster {
 
     pub(crate) fn set_disk_hangs(&self, node: usize, hangs: bool) {
         self.disks[node].hangs.store(hangs, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_sync_hangs(&self, node: usize, hangs: bool) {
+        self.disks[node].sync_hangs.store(hangs, Ordering::Relaxed);
     }
 
     /// Ends the process of `node`, and loses some of what it has not synced.

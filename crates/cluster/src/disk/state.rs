@@ -68,8 +68,6 @@ pub struct DiskStatus {
     pub saved_at: UnixMs,
     /// The sequence number of the last change in that snapshot.
     pub saved_sequence: u64,
-    /// How often replies have stopped waiting for a write of the log.
-    pub overdue_writes: u64,
 }
 
 impl DiskStatus {
@@ -215,6 +213,12 @@ impl Disk {
         self.is_well.load(Ordering::SeqCst)
     }
 
+    /// Whether `appendfsync` is `always`.
+    #[inline]
+    pub(super) fn syncs_always(&self) -> bool {
+        self.is_always.load(Ordering::SeqCst)
+    }
+
     /// The sequence number of the last change.
     pub fn appended(&self) -> u64 {
         self.journal.appended()
@@ -289,14 +293,9 @@ impl Disk {
     }
 
     /// What the replies to requests that were served since `began` have to wait for, if anything. If the future returns
-    /// false, they must not be sent. For a mere write they wait no longer than `write_time_limit`.
-    pub(crate) fn hold_replies(
-        self: &Arc<Self>,
-        began: Instant,
-        write_time_limit: Option<Duration>,
-    ) -> Option<ReplyHold> {
-        let is_always = self.is_always.load(Ordering::SeqCst);
-        let written = if is_always { None } else { self.hold_until_written(began, write_time_limit) };
+    /// false, they must not be sent. If the future `may_block`, it may write the log on the thread that polls it.
+    pub(crate) fn hold_replies(self: &Arc<Self>, began: Instant, may_block: bool) -> Option<ReplyHold> {
+        let written = if self.syncs_always() { None } else { self.hold_until_written(began, may_block) };
         match (self.hold_until_synced(began), written) {
             (Some(synced), Some(written)) => Some(Box::pin(async { synced.await && written.await })),
             (synced, written) => synced.or(written),
@@ -318,12 +317,12 @@ impl Disk {
 
     /// Whether all replies wait for a sync, and the backlog has room for further changes, which would share the next one.
     pub fn has_room_in_next_sync(&self) -> bool {
-        self.is_always.load(Ordering::SeqCst) && self.is_backlog_short()
+        self.syncs_always() && self.is_backlog_short()
     }
 
     /// The sequence number up to which changes have to be durable before a reply.
     fn needed(&self) -> u64 {
-        match self.is_always.load(Ordering::SeqCst) && !is_on(Mutation::ReplyBeforeSync) {
+        match self.syncs_always() && !is_on(Mutation::ReplyBeforeSync) {
             true => self.appended(),
             false => self.journal.required(),
         }
@@ -373,7 +372,7 @@ impl Disk {
         // A revert checks the health after it has required a sync, so either it or this sees the other. A write checks
         // before it is noted, so with `always` any batch under way may rest on one.
         let was_well = self.is_well.swap(health == Health::Well, Ordering::SeqCst);
-        let holds_replies = self.is_always.load(Ordering::SeqCst) || self.needed() > self.synced();
+        let holds_replies = self.syncs_always() || self.needed() > self.synced();
         if was_well && shared.config.appendonly {
             shared.log_failed_at = Some(Instant::now());
             if holds_replies {

@@ -3,16 +3,14 @@
 //! The replies of one thread stand in a queue. The first lets the other sessions run, asks the log's thread for one write of
 //! all their changes, and is the only one that this thread has to wake.
 //!
-//! If keys have other replicas, a disk that hangs must not hold up the node. So replies wait for a limited time, and then not
-//! at all until the write has returned. Without other replicas they wait in any case, so the first makes a small write
-//! itself, which saves two switches of threads.
+//! If keys have other replicas, a write that hangs must not stop a thread, which also serves the requests of peers. Without
+//! other replicas nothing could go on anyway, so the first reply makes a small write itself, which saves two switches of threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use ringkv_peer::ReplyHold;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::Disk;
 use super::state::Shared;
@@ -31,8 +29,6 @@ thread_local! {
 pub(super) struct WriteWaits {
     /// The sequence number of the last change that is written.
     written: AtomicU64,
-    /// That of the last change for which a reply has waited in vain.
-    overdue: AtomicU64,
     queues: [tokio::sync::Mutex<()>; QUEUES],
 }
 
@@ -42,7 +38,8 @@ struct Wait {
     /// The last change that they may rest on.
     needed: u64,
     began: Instant,
-    time_limit: Option<Duration>,
+    /// Whether the session may make the write itself.
+    may_block: bool,
 }
 
 impl Disk {
@@ -56,12 +53,8 @@ impl Disk {
 
     /// As [`Self::hold_replies`], for the write of all changes so far.
     #[inline]
-    pub(super) fn hold_until_written(
-        self: &Arc<Self>,
-        began: Instant,
-        time_limit: Option<Duration>,
-    ) -> Option<ReplyHold> {
-        let wait = Wait { needed: self.journal.awaited(), began, time_limit };
+    pub(super) fn hold_until_written(self: &Arc<Self>, began: Instant, may_block: bool) -> Option<ReplyHold> {
+        let wait = Wait { needed: self.journal.awaited(), began, may_block };
         if self.is_over(wait) {
             return None;
         }
@@ -78,43 +71,25 @@ impl Disk {
             return true;
         }
         tokio::task::yield_now().await;
-        if wait.time_limit.is_none() {
+        if wait.may_block {
             self.try_write_log();
         }
         if self.is_over(wait) {
             return true;
         }
         self.request_write();
-        let end = self.until(|shared| self.end_of(wait, shared));
-        let Some(time_limit) = wait.time_limit else { return end.await };
-        timeout(time_limit, end).await.unwrap_or_else(|_| {
-            self.note_overdue(wait.needed);
-            true
-        })
+        self.until(|shared| self.end_of(wait, shared)).await
     }
 
     /// Whether the replies may be sent; `None` if they go on waiting.
     fn end_of(&self, wait: Wait, shared: &Shared) -> Option<bool> {
-        let written = self.written();
-        if wait.needed <= written {
+        if wait.needed <= self.written() {
             return Some(true);
         }
         if !self.is_well() {
             // Writes that begin on an unwell disk are refused, or rest on other replicas.
-            return Some(wait.time_limit.is_some() || shared.log_failed_at.is_none_or(|at| at < wait.began));
+            return Some(shared.log_failed_at.is_none_or(|at| at < wait.began));
         }
-        (!shared.status.is_logging || written < self.write_waits.overdue.load(Ordering::Relaxed)).then_some(true)
-    }
-
-    #[cold]
-    fn note_overdue(&self, sequence: u64) {
-        let times = self.update(|shared| {
-            self.write_waits.overdue.fetch_max(sequence, Ordering::Relaxed);
-            shared.status.overdue_writes += 1;
-            shared.status.overdue_writes
-        });
-        if times.is_power_of_two() {
-            tracing::warn!(times, "a write of the log takes long; this node replies without waiting for it");
-        }
+        (!shared.status.is_logging).then_some(true)
     }
 }

@@ -43,8 +43,6 @@ const DISKS_UNWELL: &str =
 const SLOW_TIMEOUTS: u32 = 10;
 /// A node stops if the read of a cold value takes that long, and at least this. The disks of all nodes may share a shorter stall.
 const HUNG_READ_MIN: Duration = Duration::from_secs(30);
-/// If keys have other replicas, replies wait for a write of the log for this fraction of `request_timeout` at most.
-const WRITE_WAIT_DIVISOR: u32 = 8;
 
 /// A node's files, if it has a directory, and how far the logs of its peers have come.
 pub struct Persistence {
@@ -156,9 +154,7 @@ impl Persistence {
 
     #[inline]
     fn hold_for(&self, disk: &Arc<Disk>, began: Instant) -> Option<ReplyHold> {
-        let replica = &self.replica;
-        let write_time_limit = || replica.config.request_timeout() / WRITE_WAIT_DIVISOR;
-        disk.hold_replies(began, (!replica.topology.is_unreplicated()).then(write_time_limit))
+        disk.hold_replies(began, self.replica.topology.is_unreplicated())
     }
 
     /// Whether this node's log does not work and its keys have no other replica, which would take writes in its place.

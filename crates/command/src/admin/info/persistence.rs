@@ -51,7 +51,8 @@ impl Report<'_> {
             self.field("aof_current_size", status.snapshot_bytes + status.log_bytes);
             self.field("aof_base_size", status.snapshot_bytes);
             self.field("aof_buffer_length", disk.map_or(0, Disk::backlog_bytes));
-            self.field("aof_delayed_fsync", status.overdue_writes);
+            // Redis counts here how often it has gone on without a sync. A node never does.
+            self.field("aof_delayed_fsync", 0);
         }
         let replica = &self.server.replica;
         let state = match status.health {
