@@ -20,7 +20,8 @@ use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
     disk_scenarios, exclusion_scenarios, intact_log_scenarios, large_transaction_scenarios, ledger_scenarios,
     member_scenarios, quorum_scenarios, recorded_delta_scenarios, reference_scenarios, round_scenarios,
-    settling_scenarios, shared_key_scenarios, strict_scenarios, tombstone_scenarios, update_scenarios, waits,
+    settling_scenarios, shared_key_scenarios, strict_scenarios, tombstone_scenarios, unsynced_transactions,
+    update_scenarios, waits,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -35,6 +36,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         member_scenarios::scenario_of,
         disk_scenarios::scenario_of,
         intact_log_scenarios::scenario_of,
+        unsynced_transactions::scenario_of,
         tombstone_scenarios::scenario_of,
         exclusion_scenarios::scenario_of,
         shared_key_scenarios::scenario_of,

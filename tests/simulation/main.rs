@@ -64,6 +64,7 @@ mod strict_scenarios;
 mod support;
 mod theme;
 mod tombstone_scenarios;
+mod unsynced_transactions;
 mod update_scenarios;
 mod waits;
 mod watch_scenarios;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringkv::config::AppendFsync;
+use ringkv::config::{AppendFsync, SaveRules};
 use ringkv::mutation::Mutation;
 use ringkv::topology::{ChangeRequest, ClusterState};
 use tokio::time::Instant;
@@ -200,8 +200,12 @@ async fn a_change_goes_on_after_all_nodes_have_lost_their_power() {
 /// The disks of the tag's replicas stall, and those of the other nodes go on.
 #[tokio::test(start_paused = true)]
 async fn a_script_leaves_the_only_durable_copy_of_a_moving_key() {
-    let cluster = filled(Setup { disks: Some(AppendFsync::EverySec), ..Setup::new(5, (3, 2, 2)) }).await;
-    cluster.sleep_ms(1_100).await;
+    // With a log, the script would wait for the stalled disks.
+    let without_log = Some(SaveRules(Vec::new()));
+    let cluster = filled(Setup { disks: Some(AppendFsync::EverySec), without_log, ..Setup::new(5, (3, 2, 2)) }).await;
+    for node in cluster.indices() {
+        assert_eq!(ask(&mut cluster.connect(node), "SAVE").await, "+OK");
+    }
     let (stalled, others): (Vec<_>, Vec<_>) =
         cluster.indices().partition(|node| cluster.replicas_of("x").contains(node));
     let is_elsewhere = |name: &String| others.iter().all(|node| cluster.replicas_of(name).contains(node));

@@ -88,6 +88,27 @@ impl Disk {
         self.until(outcome).await
     }
 
+    /// Waits for the changes that have to be durable with any `appendfsync`, before a request leaves that rests on them.
+    pub(crate) async fn until_required_changes_are_synced(&self) {
+        self.until_synced_in_lax_log(self.journal.required()).await;
+    }
+
+    /// Waits for all transactions so far, before this node sends one of their keys alone.
+    pub(crate) async fn until_transactions_are_synced(&self) {
+        self.until_synced_in_lax_log(self.journal.transactions_end()).await;
+    }
+
+    /// Waits until the log is synced up to `needed`, or does not work. With `always` nothing needs that, since a transaction
+    /// is on the disk of another replica before it ends.
+    async fn until_synced_in_lax_log(&self, needed: u64) {
+        if needed <= self.synced() || self.syncs_always() {
+            return;
+        }
+        self.request_sync();
+        let is_over = |shared: &Shared| needed <= self.synced() || !shared.status.is_logging || !self.is_well();
+        self.until(|shared| is_over(shared).then_some(())).await;
+    }
+
     /// Notes that the store has lost records which the node is going to fetch again. Without a log, the files keep them until then.
     pub(crate) fn note_discard(&self) {
         self.request(|shared| shared.has_discarded = true);

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::util::prefetch::prefetch;
 use ringkv_base::value::{ValueRef, delta};
 use ringkv_base::version::Version;
@@ -17,6 +18,7 @@ use ringkv_base::version::Version;
 use super::entry::{Body, Entry, encode_record};
 use super::entry_buffer::{EntryBuffer, copy_record};
 use crate::cold::file::ReadAhead;
+use crate::is_commit_record;
 use crate::records::record::StoredRecord;
 
 /// From this size on a value is not copied, and a delta is tried.
@@ -47,6 +49,8 @@ pub struct Journal {
     awaited_before: AtomicU64,
     /// The number of the last change that has to be on disk before the node replies, whatever `appendfsync` says.
     required: AtomicU64,
+    /// The number of a change that is not before any write of a transaction in one round.
+    transactions_end: AtomicU64,
 }
 
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
@@ -101,6 +105,14 @@ impl Journal {
     /// Notes any record but a short string of database 0.
     #[inline(never)]
     fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
+        self.append_other(before, record);
+        // A commit record decides a transaction. If one returned after its deletion, it could bring deleted keys back.
+        if is_commit_record(record.key()) {
+            self.require_sync_of_step();
+        }
+    }
+
+    fn append_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
         if let Some((edit, before)) = record.edit().zip(before)
             && edit.base().version() == before.version()
         {
@@ -185,6 +197,30 @@ impl Journal {
     /// Makes replies wait until all changes so far are on disk.
     pub fn require_sync(&self) {
         self.required.fetch_max(self.appended(), Ordering::SeqCst);
+    }
+
+    /// The same after a step of a transaction whose next step relies on other disks than this one.
+    pub(crate) fn require_sync_of_step(&self) {
+        if !is_on(Mutation::StepOfTransactionIsNotSynced) {
+            self.require_sync();
+        }
+    }
+
+    /// Notes that the latest changes are the writes of a transaction for whose sync no reply waits.
+    pub(crate) fn note_transaction(&self) {
+        if !is_on(Mutation::KeyLeavesUnsyncedTransaction) {
+            self.transactions_end.fetch_max(self.appended(), Ordering::SeqCst);
+        }
+    }
+
+    /// The number of a change that is not before any write of such a transaction.
+    pub fn transactions_end(&self) -> u64 {
+        self.transactions_end.load(Ordering::SeqCst)
+    }
+
+    /// Makes replies wait until these transactions are on disk.
+    pub(crate) fn require_sync_of_transactions(&self) {
+        self.required.fetch_max(self.transactions_end(), Ordering::SeqCst);
     }
 
     /// The number of the last change.

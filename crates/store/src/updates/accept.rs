@@ -71,6 +71,7 @@ impl LocalKvStore {
         if !is_committed {
             self.index_uncommitted(write.slot, ballot, accepted, now);
         }
+        self.require_sync_if_distributed(ballot);
         accepted
     }
 
@@ -112,6 +113,10 @@ impl LocalKvStore {
         self.unlock_all(locked);
         for write in writes {
             self.index_uncommitted(write.slot, ballot, result, now);
+        }
+        // The proposer may keep no copy that it could sync before it sends these writes as hints.
+        if let Some(journal) = self.journal() {
+            journal.require_sync_of_step();
         }
         result
     }

@@ -163,6 +163,7 @@ impl LocalKvStore {
                     "a reservation lasts until its update is decided"
                 );
             }
+            self.note_transaction(keys);
             self.ledger_view().add_accepted(entry, ballot);
             true
         });
@@ -211,6 +212,7 @@ impl LocalKvStore {
             for ((key, &held), record) in keys.iter().zip(&bases).zip(&mut records) {
                 self.accept_key(&mut locked[find_slot(locked, key.slot)], held, record.take(), ballot);
             }
+            self.note_transaction(keys);
             self.ledger_view().add_accepted(entry, ballot);
             true
         });
@@ -218,6 +220,16 @@ impl LocalKvStore {
             written(keys).for_each(|key| self.uncommitted.push(ballot, key.slot, now));
         }
         is_here
+    }
+
+    /// Tells the journal if the writes that were just stored are several, and so must not be lost in part.
+    #[inline]
+    fn note_transaction(&self, keys: &[ConditionalKey<'_>]) {
+        if let Some(journal) = self.journal()
+            && written(keys).nth(1).is_some()
+        {
+            journal.note_transaction();
+        }
     }
 
     /// `None` if this key keeps the update under `ballot` from being accepted.

@@ -241,6 +241,27 @@ impl LocalKvStore {
             && intent.refused_for.is_none()
         {
             journal.append(&entry_of(ballot, intent));
+            if intent.is_distributed {
+                journal.require_sync_of_step();
+            }
+        }
+    }
+
+    /// Makes replies wait until all transactions so far are on disk. Call it before a record is copied to another node, or
+    /// becomes the base of a write there. Otherwise a power cut could leave that node with the only part of a transaction.
+    pub fn require_sync_of_transactions(&self) {
+        if let Some(journal) = self.journal() {
+            journal.require_sync_of_transactions();
+        }
+    }
+
+    /// Makes replies wait until all changes so far are on disk, if `ballot` is that of a distributed transaction.
+    pub(super) fn require_sync_if_distributed(&self, ballot: Version) {
+        if let Some(journal) = self.journal()
+            && self.intents.may_exist()
+            && self.intents.lists.lock().by_ballot.get(&ballot).is_some_and(|intent| intent.is_distributed)
+        {
+            journal.require_sync_of_step();
         }
     }
 

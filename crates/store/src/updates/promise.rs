@@ -433,7 +433,12 @@ impl LocalKvStore {
         }
         match table.unstable_version(key, ballot.node(), &self.context(slot, now)) {
             Some(unstable) if !force => PrepareResult::Unstable(unstable),
-            _ => PrepareResult::Granted(f(table.look_up(key, now))),
+            _ => {
+                // The record becomes the base of a write at other nodes, or of a delta in a commit record.
+                self.require_sync_of_transactions();
+                self.require_sync_if_distributed(ballot);
+                PrepareResult::Granted(f(table.look_up(key, now)))
+            }
         }
     }
 

@@ -136,6 +136,10 @@ pub(in crate::coordinator) async fn excerpt_for_copies(
     let queries: Vec<_> = queries.collect();
     let request = |_| LedgerRequest::Show { queries: queries.clone(), ballot: None };
     let (_, answer) = Questions::ask(coordinator, [holder], request).next(coordinator).await?;
+    // Another holder has synced before it answered.
+    if holder == coordinator.replica.number {
+        coordinator.replica.until_transactions_are_synced().await;
+    }
     let excerpt = excerpt_in(&answer, records.len())?;
     let counts = !excerpt.standings.contains(&Standing::Uncounted);
     counts.then(|| Excerpt { forgotten: excerpt.forgotten.min(newest.hlc()), ..excerpt })

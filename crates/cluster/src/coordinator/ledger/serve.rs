@@ -15,6 +15,8 @@ pub fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, request: 
     let store = &replica.store;
     match *request {
         LedgerRequest::Show { ref queries, ballot } => {
+            // Whoever copies a record asks for its entries.
+            store.require_sync_of_transactions();
             PeerReply::Text(store.ledger_view().show(ballot, queries, |slot| replica.may_serve_reads(slot)).encode())
         }
         LedgerRequest::List(from) => PeerReply::Text(store.ledger.page(from).encode()),

@@ -64,6 +64,7 @@ async fn deliver_batch(
     if batch.is_empty() {
         return Duration::ZERO;
     }
+    replica.until_transactions_are_synced().await;
     let began = Instant::now();
     limiter.spend(batch.bytes().len() as u64, BYTES_PER_SECOND, began);
     let response = peers.exchange(peer, batch).await;

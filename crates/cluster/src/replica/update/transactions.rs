@@ -110,6 +110,13 @@ impl Replica {
         self.store.resolve_transaction(ballot, has_settled);
     }
 
+    /// Waits until this node's disk has the transactions whose keys it may send to others one by one.
+    pub(crate) async fn until_transactions_are_synced(&self) {
+        if let Some(disk) = &self.log {
+            disk.until_transactions_are_synced().await;
+        }
+    }
+
     /// Notes an intent that another replica has listed, unless its transaction has ended meanwhile.
     pub(crate) fn restore_intent(&self, Intent { ballot, settles, keys }: Intent, now: UnixMs) {
         self.store.restore_transaction(ballot, keys.into_iter(), settles, now);

@@ -155,6 +155,9 @@ impl UpdateEngine {
         if let Some(disk) = IntactLog(&self.replica).hold_proposal(has_intent) {
             round.has_lost_promises = !disk.await;
         }
+        if let Some(disk) = self.coordinator.node.persistence.disk() {
+            disk.until_required_changes_are_synced().await;
+        }
         loop {
             round.advance(began);
             if round.batches.is_empty() && round.steps.is_empty() {
