@@ -13,7 +13,6 @@ SETTINGS = (
     ("appendfsync=everysec", "appendfsync=always", "appendfsync=no"),
     ("read_quorum=1", "read_quorum=2"),
     ("notify_keyspace_events=", "notify_keyspace_events=KEA"),
-    ("ordered_pipelines=no", "ordered_pipelines=yes"),
 )
 COLD_VALUES_SHARE = 0.7
 FAULTS = (None, None, Fault.KILL, Fault.HANG, Fault.STOP)

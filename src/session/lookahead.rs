@@ -4,7 +4,6 @@ use bytes::BytesMut;
 use ringkv_base::codec::{DecodeLimits, ProtocolError, Request, RequestDecoder, Requests};
 use ringkv_base::database;
 use ringkv_base::ring::Slot;
-use ringkv_command::LONG_RUN;
 use ringkv_store::{LocalKvStore, PREFETCH_KEYS_MAX};
 
 use super::buffers;
@@ -28,11 +27,11 @@ pub(super) struct Lookahead {
     /// The protocol error in the bytes after the batch.
     error: Option<ProtocolError>,
     /// Whether each request may change the limits for the next one, so that requests are decoded one at a time.
-    is_strict: bool,
+    decodes_singly: bool,
 }
 
 impl Lookahead {
-    pub(super) fn new(limits: DecodeLimits, is_strict: bool) -> Self {
+    pub(super) fn new(limits: DecodeLimits, decodes_singly: bool) -> Self {
         Self {
             decoder: RequestDecoder::new(limits),
             batch: Requests::default(),
@@ -40,14 +39,14 @@ impl Lookahead {
             slots: [Slot::FIRST; PREFETCH_KEYS_MAX],
             may_have_more: false,
             error: None,
-            is_strict,
+            decodes_singly,
         }
     }
 
     /// Changes the limits for requests that are not decoded yet, after a login or a handshake.
-    pub(super) fn set_limits(&mut self, limits: DecodeLimits, is_strict: bool) {
+    pub(super) fn set_limits(&mut self, limits: DecodeLimits, decodes_singly: bool) {
         self.decoder.set_limits(limits);
-        self.is_strict = is_strict;
+        self.decodes_singly = decodes_singly;
     }
 
     /// Decodes what has arrived, unless decoded requests are left. Returns the number of requests decoded.
@@ -60,7 +59,7 @@ impl Lookahead {
             self.batch = buffers::acquire_requests();
         }
         self.next = 0;
-        let requests_max = if self.is_strict { 1 } else { REQUESTS_MAX };
+        let requests_max = if self.decodes_singly { 1 } else { REQUESTS_MAX };
         self.error = self.decoder.decode_up_to(requests_max, input, &mut self.batch).err();
         self.may_have_more = self.batch.len() == requests_max;
         self.prefetch(store);
@@ -82,22 +81,6 @@ impl Lookahead {
     /// A request of the batch, whether it was served or not.
     pub(super) fn at(&self, position: usize) -> Option<Request<'_>> {
         self.batch.get(position)
-    }
-
-    /// Whether requests follow the current one. For a connection that `has_runs` they count only if another command is among
-    /// the next ones: a run costs less in a batch of its own.
-    #[cold]
-    pub(super) fn goes_on(&self, has_runs: bool) -> bool {
-        let mut names = (self.next..).map_while(|position| self.at(position)).map(|request| request.arg(0));
-        names
-            .next()
-            .is_some_and(|first| names.take(LONG_RUN).any(|name| !has_runs || !name.eq_ignore_ascii_case(first)))
-    }
-
-    /// Whether as many requests are left as make a long run.
-    #[cold]
-    pub(super) fn has_many_left(&self) -> bool {
-        self.at(self.next + LONG_RUN - 1).is_some()
     }
 
     /// How many decoded requests are left.

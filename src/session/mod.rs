@@ -1,7 +1,7 @@
 //! A session serves one connection, from its first byte to its last.
 //!
-//! What arrives in one piece is one [`RequestBatch`]: all its commands are dispatched, their remote work runs at once,
-//! and all replies leave in one write. The session serves nothing more of a client before its replies are sent, so a
+//! What arrives in one piece is one [`RequestBatch`]: its commands are dispatched, its plan runs (`plan.rs`), and all
+//! replies leave in one write. The session serves nothing more of a client before its replies are sent, so a
 //! slow reader costs the replies of one batch, and the requests that it sends meanwhile (`read_ahead.rs`).
 
 mod admission;
@@ -13,6 +13,7 @@ mod in_memory;
 mod login;
 mod lookahead;
 mod pending_output;
+mod plan;
 mod prefetch;
 mod pressure;
 mod pushes;
@@ -41,7 +42,7 @@ use ringkv_base::util::phases::PhaseTimer;
 use ringkv_cluster::coordinator::SpeculativeRetry;
 use ringkv_command::{
     BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, PauseScope, ReplyMode, RequestBatch,
-    RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
+    RuntimeConfig, Server, SessionState, Start, Statistics, WaitRequest,
 };
 use ringkv_peer::HELLO_COMMAND;
 use tokio::net::TcpStream;
@@ -52,6 +53,7 @@ use buffers::READ_BYTES_MAX;
 use connection::{Connection, LINGER, Received};
 use durability::{HeldReplies, await_disk};
 use lookahead::Lookahead;
+use plan::PlanEnd;
 use read_ahead::InputLimits;
 use transport::Transport;
 
@@ -294,7 +296,7 @@ impl Session {
             }
             match end {
                 BatchEnd::Drained | BatchEnd::Close => return Ok(end),
-                BatchEnd::Continue if self.batch.is_held => {
+                BatchEnd::Continue if self.batch.conditions.is_held => {
                     paused_at = Some(Box::pin(self.wait_for_rules(killed)).await);
                 }
                 BatchEnd::Continue if self.batch.cold.is_due() => {
@@ -334,6 +336,7 @@ impl Session {
 
     /// Dispatches what has arrived, waits for the operations that this starts, and sends the replies.
     async fn serve_batch(&mut self, paused_at: Option<Instant>, killed: &KillToken) -> std::io::Result<BatchEnd> {
+        // Decode what has arrived. A busy thread then serves its sessions in turn, and an idle one prefetches their keys together.
         let is_alone = self.requests.refill(self.connection.input(), &self.server.replica.store) == 1;
         let mut queued_at = paused_at;
         if turns::must_queue() && !self.is_urgent(is_alone) {
@@ -342,8 +345,10 @@ impl Session {
             if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
             }
-        } else if is_alone && self.is_likely_served_here() {
-            self.prefetch_single().await;
+        } else if is_alone
+            && prefetch::is_likely_served_here(&self.server.coordinator, &self.state, &self.batch, &self.requests)
+        {
+            prefetch::prefetch_single(&self.requests, &self.server.replica.store).await;
             if killed.is_killed() && !self.may_go_on() {
                 return Ok(BatchEnd::Close);
             }
@@ -351,36 +356,34 @@ impl Session {
         if self.state.login.is_outdated(self.server.users()) && !Box::pin(login::refresh(self, killed)).await {
             return Ok(BatchEnd::Close);
         }
-        let began = Instant::now();
-        let now = self.server.replica.wall.now_at(began);
-        self.prepare_batch(now);
+
+        // Dispatch the commands. Those that need no other node have their replies afterwards.
+        let start @ Start { instant: began, now } = Start::at(&self.server);
+        // This comes first, so that a new lock of a restore is either seen by the batch or waits for it.
+        self.client.progress.begin_using_keys(now);
+        self.batch.out = buffers::acquire_output();
+        self.batch.begin(&self.server, &mut self.state, now);
         let first = self.requests.position();
         // Most batches wait for nothing, and need no timer.
         let mut phases = queued_at.map(|at| timing::phases_after_turn(&self.client, &self.batch, at, began));
         let mut end = self.dispatch_batch(now);
+
+        // Run what the other commands have queued, which completes their replies.
         let has_pending = self.batch.has_pending();
         if has_pending {
             let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
-            let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
             self.client.progress.begin_request(phases.began, self.batch.awaited());
-            match self.batch.take_single() {
-                Some(write) if prefetch::decide_to_coalesce(&self.server.coordinator, quorum, &write) => {
-                    let (outcome, wait) = self.server.coordinator.submit(write).await;
-                    phases.group_wait = Some(wait);
-                    self.batch.finish_single(&outcome);
-                }
-                Some(operation) => phases.measure(pin!(self.await_single(operation, quorum, began, now))).await,
-                None => {
-                    if !phases.measure(pin!(self.await_batch(quorum, began, now))).await {
-                        end = BatchEnd::Continue;
-                    }
-                }
+            let plan = self.batch.take_plan(&self.server, &self.state, now);
+            if self.run_plan(plan, start, phases).await == PlanEnd::TakenBack {
+                end = BatchEnd::Continue;
             }
         }
         self.batch.cold.end_batch();
         if self.closes_for_quorum_error() {
             end = BatchEnd::Close;
         }
+
+        // No reply leaves before the disk has the changes that it rests on. A peer's session goes on meanwhile.
         let is_complete = matches!(end, BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close);
         let keeps_acks = self.batch.acks.end_batch(&mut self.batch.out, end == BatchEnd::Drained && !has_pending);
         let sends_replies = is_complete && !keeps_acks;
@@ -394,6 +397,8 @@ impl Session {
                 await_disk(hold, phases.get_or_insert_with(|| PhaseTimer::new(began, None))).await?;
             }
         }
+
+        // Count the batch. A command that runs on its own, such as BLPOP or KEYS, has ended it and is served now.
         let Self { server, client, state, requests, batch, .. } = self;
         let is_activity =
             timing::record_batch(server, client, state, requests, batch, (began, has_pending), phases.as_mut());
@@ -406,13 +411,16 @@ impl Session {
             sampling::note_error(self, first);
             Box::pin(pressure::respond(&self.server, &self.client, &mut self.batch)).await;
         }
+
+        // Send the replies and a subscriber's messages. Mostly the socket takes them at once.
         if end == BatchEnd::Drained {
             self.release_input();
         }
         if self.state.subscriber.is_some() {
             Box::pin(self.append_pushes()).await?;
         }
-        let (mut out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
+        let mut out = std::mem::take(&mut self.batch.out);
+        let large = self.batch.take_large();
         let mut sent = Ok(());
         let wants_replies = self.advance_reply_mode();
         if wants_replies && !self.held.is_empty() {
@@ -449,33 +457,6 @@ impl Session {
     fn release_input(&mut self) {
         self.state.detach_transaction();
         self.requests.release();
-    }
-
-    /// Looks up once what holds for all commands of the next batch.
-    #[inline]
-    fn prepare_batch(&mut self, now: UnixMs) {
-        // This comes first, so that a new lock of a restore is either seen below or waits for this batch.
-        self.client.progress.begin_using_keys(now);
-        self.batch.out = buffers::acquire_output();
-        self.batch.acks.begin_batch(&mut self.batch.out);
-        let (node, replica) = (&self.server.node, &self.server.replica);
-        self.batch.checks_writes = node.refuses_writes()
-            | node.history.is_kept_out()
-            | node.subscriptions.events.active().is_some()
-            | self.server.runtime_config.restore_lock.is_held()
-            | self.state.restore_lease.is_some();
-        self.batch.has_contended_slots = self.server.coordinator.contended_slots.has_any(now);
-        if replica.topology.has_changed() {
-            self.state.follow_quorum(replica.topology.quorum);
-        }
-        self.batch.cold.begin_batch(&self.server);
-        // After a change, a single node serves its clients as a cluster does. They still expect the order of one Redis.
-        let is_single = self.state.quorum.replicas == 1
-            && !replica.topology.is_unreplicated()
-            && replica.topology.is_fully_replicated();
-        self.batch.is_strict = is_single || self.state.is_strict();
-        self.batch.is_ordered = is_single || replica.orders_pipelines();
-        self.batch.share_with(self.server.coordinator.throttle.waiting());
     }
 
     /// Whether the next batch is served before those of the clients that wait for their turns.
@@ -533,7 +514,7 @@ impl Session {
             self.look_up_rules();
         }
         let store = &self.server.replica.store;
-        self.batch.requests_left = self.requests.left();
+        self.batch.conditions.requests_left = self.requests.left();
         let (mut served, pause) = (0, self.server.pause.scope());
         let end = loop {
             let Some((request, slot)) = self.requests.current() else { break self.end_of_batch() };
@@ -573,15 +554,6 @@ impl Session {
                 Flow::Tentative => self.batch.place_tentative(self.requests.position(), served),
                 Flow::Barrier => {
                     self.resume_at = Some(from);
-                    // Further commands would wait with it, so it may be worth an update of its own.
-                    let saves_round_trip =
-                        self.batch.saves_round_trip(&server.coordinator, lookahead::first_argument(&request))
-                            && !self.requests.has_many_left();
-                    if (saves_round_trip || self.requests.goes_on(self.batch.has_runs()))
-                        && self.batch.note_that_it_goes_on()
-                    {
-                        continue;
-                    }
                     break BatchEnd::Continue;
                 }
                 Flow::Resume(argument) => {
@@ -614,7 +586,7 @@ impl Session {
                 }
             }
         };
-        match self.batch.order.is_tentative {
+        match self.batch.is_tentative() {
             true => self.batch.count_tentative(served),
             false => Statistics::add(&self.server.statistics.commands, served),
         }
@@ -625,7 +597,7 @@ impl Session {
 
     /// Why a batch ends after all decoded requests were served.
     fn end_of_batch(&mut self) -> BatchEnd {
-        if self.requests.has_error() && self.batch.order.is_tentative {
+        if self.requests.has_error() && self.batch.is_tentative() {
             return BatchEnd::Continue;
         }
         match self.requests.take_error() {

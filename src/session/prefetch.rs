@@ -9,24 +9,19 @@
 //! It pays off for requests that are served here from memory. One that is sent to another node waits anyway, and a
 //! write with other replicas leaves together with those of other clients ([`ConsistentHashingKvStore::submit`]). It
 //! does not pay off while another session has long batches, all of which a request would wait for.
-//!
-//! [`LocalKvStore::prefetch`]: ringkv_store::LocalKvStore::prefetch
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::mem;
 use std::task::Poll;
 
-use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
-use ringkv_cluster::coordinator::{ConsistentHashingKvStore, Cost, Operation, StrictReads, pass_throttle};
+use ringkv_cluster::coordinator::{ConsistentHashingKvStore, Operation};
 use ringkv_command::catalog::spec::Flags;
-use ringkv_store::PrefetchedKey;
-use smallvec::smallvec;
-use tokio::time::Instant;
+use ringkv_command::{RequestBatch, SessionState};
+use ringkv_store::{LocalKvStore, PrefetchedKey};
 
-use super::Session;
-use super::lookahead::first_argument;
+use super::lookahead::{Lookahead, first_argument};
 
 /// Sessions of a thread that can wait for a prefetch. Each holds a buffer of its own in the meantime.
 const WAITING_MAX: usize = 64;
@@ -34,9 +29,6 @@ const WAITING_MAX: usize = 64;
 /// Requests that do not wait after a session had a long batch: more are likely to follow, and waiting for one costs
 /// more than a prefetch saves.
 const SKIPPED_REQUESTS: usize = 256;
-
-/// A lone operation with a shorter value is not throttled: one of each client that a node allows ends in time.
-const THROTTLED_BYTES_MIN: usize = (4 << 10) + 1;
 
 thread_local! {
     static PREFETCH_QUEUE: PrefetchQueue<PrefetchedKey> = const { PrefetchQueue::new() };
@@ -123,58 +115,35 @@ impl Drop for PrefetchSlot {
     }
 }
 
-impl Session {
-    /// Prefetches what the only request of a batch needs, and lets other sessions run in the meantime.
-    pub(super) async fn prefetch_single(&self) {
-        let (Some((request, slot)), store) = (self.requests.current(), &self.server.replica.store) else {
-            return;
-        };
-        if PREFETCH_QUEUE.with(|queue| queue.try_enter(|| store.start_prefetch(slot, first_argument(&request)))) {
-            let _waiter = PrefetchSlot;
-            yield_to_ready_tasks().await;
-            PREFETCH_QUEUE.with(|queue| queue.drain_keys(|key| store.finish_prefetch(key)));
-        }
+/// Prefetches what the only request of a batch needs, and lets other sessions run in the meantime.
+pub(super) async fn prefetch_single(requests: &Lookahead, store: &LocalKvStore) {
+    let Some((request, slot)) = requests.current() else { return };
+    if PREFETCH_QUEUE.with(|queue| queue.try_enter(|| store.start_prefetch(slot, first_argument(&request)))) {
+        let _waiter = PrefetchSlot;
+        yield_to_ready_tasks().await;
+        PREFETCH_QUEUE.with(|queue| queue.drain_keys(|key| store.finish_prefetch(key)));
     }
+}
 
-    /// Runs the only operation of a batch by itself, and makes its only reply.
-    pub(super) async fn await_single(&mut self, operation: Operation, quorum: Quorum, began: Instant, now: UnixMs) {
-        let Self { server, state, batch, speculative_retry, .. } = self;
-        let coordinator = &server.coordinator;
-        let (_ticket, began, now) = if operation.value_bytes() < THROTTLED_BYTES_MIN {
-            (None, began, now)
-        } else {
-            let cost = Cost::of(std::slice::from_ref(&operation), &[]);
-            let (ticket, began, now) = Box::pin(pass_throttle(coordinator, cost)).await;
-            (Some(ticket), began, now)
-        };
-        let outcome = if batch.is_strict && operation.is_read() {
-            let mut reads = StrictReads::new(coordinator, quorum, std::slice::from_ref(&operation));
-            reads.read(false, now).await.swap_remove(0)
-        } else {
-            speculative_retry.set_start(began);
-            coordinator
-                .start_for(state.client_quorum(quorum), smallvec![operation], now)
-                .wait_one(speculative_retry)
-                .await
-        };
-        batch.finish_single(&outcome);
-    }
-
-    /// Whether this node can most likely serve the next request from its own copy, if the client repeats its last command.
-    #[inline]
-    pub(super) fn is_likely_served_here(&self) -> bool {
-        let (coordinator, last) = (&self.server.coordinator, self.batch.timer.current());
-        let may_serve = |slot| {
-            (coordinator.may_read_local(self.state.quorum, slot)
-                || self.batch.is_strict && coordinator.is_replica(slot))
-                && (!last.flags.contains(Flags::WRITE) || coordinator.is_only_replica(slot))
-        };
-        self.state.peer.is_none()
-            && self.state.authenticated
-            && last.batch_timed
-            && last.keys.is_some()
-            && self.requests.current().is_some_and(|(_, slot)| may_serve(slot))
-    }
+/// Whether this node can most likely serve the next request from its own copy, if the client repeats its last command.
+#[inline]
+pub(super) fn is_likely_served_here(
+    coordinator: &ConsistentHashingKvStore,
+    state: &SessionState,
+    batch: &RequestBatch,
+    requests: &Lookahead,
+) -> bool {
+    let last = batch.timer.current();
+    let may_serve = |slot| {
+        (coordinator.may_read_local(state.quorum, slot)
+            || batch.conditions.reads_strictly && coordinator.is_replica(slot))
+            && (!last.flags.contains(Flags::WRITE) || coordinator.is_only_replica(slot))
+    };
+    state.peer.is_none()
+        && state.authenticated
+        && last.batch_timed
+        && last.keys.is_some()
+        && requests.current().is_some_and(|(_, slot)| may_serve(slot))
 }
 
 /// Lets all ready tasks of the thread run first. Unlike `yield_now` this does not poll the sockets, which costs a

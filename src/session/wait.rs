@@ -1,4 +1,4 @@
-//! What a batch waits for: other replicas, the whole cluster, and the disk.
+//! What a session waits for between two batches, and the commands that run on their own.
 
 use std::future::poll_fn;
 use std::io;
@@ -9,13 +9,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringkv_base::codec::reply;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
-use ringkv_base::util::phases::{self, Phase, PhaseTimer};
-use ringkv_cluster::coordinator::{Cost, Operation, Outcomes, pass_throttle};
+use ringkv_base::util::phases::{Phase, PhaseTimer};
 use ringkv_command::{
-    BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, Statistics,
-    WaitRequest,
+    BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, WaitRequest,
 };
 use ringkv_command::{Purpose, holding};
 use tokio::time::{Instant, sleep};
@@ -26,134 +23,20 @@ use super::read_ahead::InputLimits;
 use super::{BatchEnd, Session, log_loss, timing};
 
 impl Session {
-    /// Runs the operations and updates of the batch, and completes its replies. False if some of its commands were taken back.
-    pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) -> bool {
-        let Self { server, state, batch, speculative_retry, .. } = self;
-        let coordinator = &server.coordinator;
-        // Such a command begins only in a batch that waits for nothing else, and ends that batch.
-        if batch.long_command.is_due() {
-            Box::pin(batch.long_command.run(Arc::clone(coordinator))).await;
-            return true;
-        }
-        let (updates_wait, is_open, is_tentative) = (batch.order.waits, batch.order.is_open, batch.order.is_tentative);
-        let (operations, (mut updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
-        let (began, now) = if !updates.is_empty() && server.clients.blocked.are_any_in_cluster() {
-            Box::pin(ringkv_command::let_blocked_clients_go_first(server, &updates, batch.is_strict)).await;
-            phases::spent(Phase::Queue);
-            (Instant::now(), coordinator.replica.wall.now())
-        } else {
-            (began, now)
-        };
-        let cost = Cost::of(&operations, &updates);
-        let (_ticket, began, now) = match coordinator.throttle.try_enter(cost, began) {
-            Some(ticket) => (ticket, began, now),
-            None => Box::pin(pass_throttle(coordinator, cost)).await,
-        };
-        let is_strict = batch.is_strict;
-        let messages =
-            if batch.has_messages() { ringkv_command::messages_with_updates(server, batch, &updates) } else { 0 };
-        let chain = if messages > 0 || is_tentative { std::mem::take(&mut updates) } else { Vec::new() };
-        let only_reads =
-            batch.has_queries() && updates.is_empty() && chain.is_empty() && operations.iter().all(Operation::is_read);
-        let (strict_reads, pending) = match operations.first() {
-            Some(first) if is_strict && first.is_read() => (Some(operations), None),
-            Some(_) => (None, Some(coordinator.start_for(state.client_quorum(quorum), operations, now))),
-            None => (None, None),
-        };
-        phases::spent(Phase::Work);
-        speculative_retry.set_start(began);
-        let has_only_updates = strict_reads.is_none() && pending.is_none() && !batch.has_queries();
-        let operation_outcomes = async {
-            if let Some(reads) = &strict_reads {
-                return ringkv_command::read_strictly(server, batch, quorum, reads, only_reads, now).await;
-            }
-            let outcomes = match pending {
-                Some(pending) => pending.wait_with(speculative_retry).await,
-                None => Outcomes::new(),
-            };
-            let to_retry = batch.reads_to_retry(&outcomes);
-            let retried = match to_retry.is_empty() {
-                true => Outcomes::new(),
-                false => {
-                    speculative_retry.set_start(Instant::now());
-                    let now = coordinator.replica.wall.now();
-                    Box::pin(coordinator.start_with(quorum, to_retry, now).wait_with(speculative_retry)).await
-                }
-            };
-            let outcomes = batch.merge_own_reads(outcomes, retried);
-            if batch.has_queries() {
-                Box::pin(batch.answer_queries(server, quorum, &outcomes, only_reads)).await;
-            }
-            outcomes
-        };
-        let (outcomes, mut updated) = match (updates.is_empty(), updates_wait) {
-            (true, _) => (operation_outcomes.await, Vec::new()),
-            (false, _) if has_only_updates => {
-                drop(operation_outcomes);
-                (Outcomes::new(), Box::pin(ringkv_command::run_batch(server, updates, is_strict)).await)
-            }
-            (false, true) => {
-                Box::pin(async {
-                    (operation_outcomes.await, ringkv_command::run_batch(server, updates, is_strict).await)
-                })
-                .await
-            }
-            (false, false) => {
-                Box::pin(async {
-                    tokio::join!(operation_outcomes, ringkv_command::run_batch(server, updates, is_strict))
-                })
-                .await
-            }
-        };
-        if messages > 0 {
-            updated = ringkv_command::run_with_messages(server, batch, chain, messages).await;
-        } else if is_tentative {
-            updated = ringkv_command::run_chain(server, chain, false).await;
-        }
-        let is_whole = !is_tentative || self.end_tentative(updated.len());
-        let Self { server, batch, .. } = self;
-        let coordinator = &server.coordinator;
-        if !updated_slots.is_empty() {
-            batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
-        }
-        if batch.has_messages() {
-            Box::pin(ringkv_command::publish_rest(server, batch)).await;
-        }
-        if batch.has_publishes() {
-            Box::pin(batch.count_receivers(coordinator)).await;
-        }
-        if batch.has_joined() {
-            Box::pin(self.serve_joined()).await;
-        }
-        self.batch.finish(outcomes, updated);
-        is_whole
-    }
-
-    /// Serves the commands at the end of the batch. A client that has only closed its side still gets the replies of short searches.
-    async fn serve_joined(&mut self) {
-        let Self { server, client, state, batch, connection, .. } = self;
-        let (limits, connection) = (InputLimits { server, client, state }, Mutex::new(connection));
-        let left = async {
-            sleep(server.replica.config.request_timeout()).await;
-            until_left(&connection, limits, &client.kill_token).await;
-        };
-        ringkv_command::serve_searches((server, client, state), batch, pin!(left)).await;
-        ringkv_command::serve_joined(server, client, state, batch).await;
-    }
-
     /// Notes what the rules for hash tags mean for the next batch.
     #[inline(never)]
     pub(super) fn look_up_rules(&mut self) {
         if self.state.peer.is_some() {
-            self.batch.hold = None;
+            self.batch.conditions.hold = None;
             return;
         }
         // A hold of all keys ends only after new rules are in force, so it is read first.
-        (self.batch.hold, self.batch.is_held) = (self.server.node.membership.tags.hold(), false);
+        self.batch.conditions.hold = self.server.node.membership.tags.hold();
+        self.batch.conditions.is_held = false;
         let rules = &self.server.replica.topology.tagging.rules;
         let mut requests = (self.requests.position()..).map_while(|position| self.requests.at(position));
         self.state.may_qualify = self.state.may_qualify
-            || self.batch.hold.is_some()
+            || self.batch.conditions.hold.is_some()
             || requests.any(|request| request.args().skip(1).any(|word| rules.tag_of(word).is_some()));
     }
 
@@ -162,7 +45,7 @@ impl Session {
         let began = timing::begin_pause(&self.client, &self.state, &self.requests);
         tokio::select! {
             biased;
-            () = holding::wait(&self.server, self.batch.hold) => {}
+            () = holding::wait(&self.server, self.batch.conditions.hold) => {}
             () = killed.killed(), if !killed.is_killed() => {}
         }
         began
@@ -175,19 +58,6 @@ impl Session {
         let ahead = (requests.position()..).map_while(|position| requests.at(position));
         batch.cold.wait(server, state, client.id, ahead).await;
         began
-    }
-
-    /// Goes back to the blocking command behind the first so many updates of the batch. True if there is none.
-    #[cold]
-    fn end_tentative(&mut self, done: usize) -> bool {
-        let end = self.batch.end_tentative(done);
-        Statistics::add(&self.server.statistics.commands, end.served);
-        let Some(position) = end.taken_back else { return true };
-        self.requests.go_back(position, &self.server.replica.store);
-        // No transaction was open at the blocking command, or that would have been queued.
-        self.state.forget_transaction();
-        self.resume_at = Some(0);
-        false
     }
 
     /// The quorum with which a read of any key sees the connection's own updates.
@@ -393,7 +263,7 @@ impl Session {
 }
 
 /// Reads ahead for a client that waits, until it leaves, exceeds a limit or is killed. The lock lets one wait ask several times.
-async fn until_left(connection: &Mutex<&mut Connection>, limits: InputLimits<'_>, killed: &KillToken) {
+pub(super) async fn until_left(connection: &Mutex<&mut Connection>, limits: InputLimits<'_>, killed: &KillToken) {
     tokio::select! {
         biased;
         () = killed.killed() => {}

@@ -1,4 +1,4 @@
-//! Clients that pipeline over keys of their own, beside those that a search is about. They must neither wait for these nor fail by them.
+//! Clients that use keys of their own, beside those that a search is about. They must neither wait for these nor fail by them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use tokio_util::sync::CancellationToken;
 use crate::checker::Violation;
 use crate::support::cluster::TestCluster;
 
-/// How many keys each has, and how many of them a pipeline sets or updates.
+/// How many keys each has, and how many of them it sets or updates at a time. Each key has a connection of its own, because
+/// a pipeline would be a large transaction where the searches make parts small.
 const KEYS: usize = 160;
 const SET_KEYS: usize = 40;
 const UPDATED_KEYS: usize = 4;
-/// The round trips of these two pipelines. An update may be forwarded, and take two rounds.
+/// The round trips of a SET and of an update. An update may be forwarded, and take two rounds.
 const SET_ROUND_TRIPS_MAX: u32 = 2;
 const UPDATE_ROUND_TRIPS_MAX: u32 = 4;
 
@@ -22,9 +23,9 @@ const UPDATE_ROUND_TRIPS_MAX: u32 = 4;
 #[derive(Clone)]
 pub(crate) struct Conditions {
     pub(crate) round_trip: Duration,
-    /// How much longer a pipeline may take because a node or a link fails.
+    /// How much longer a request may take because a node or a link fails.
     pub(crate) failure_time: Duration,
-    /// The pause after each pipeline.
+    /// The pause after each set of requests.
     pub(crate) pause: Duration,
     /// The nodes that may fail. They have no bystander, and no key needs them.
     pub(crate) failing: Vec<usize>,
@@ -80,13 +81,17 @@ async fn run(
     let names = (0..).map(|number| format!("{{bystander:{node}:{number}}}"));
     let keys: Vec<_> = names.filter(|key| keeps_quorum(&cluster, key, &conditions.failing)).take(KEYS).collect();
     let mut keys = keys.iter().cycle();
-    let mut client = cluster.connect(node);
+    let mut clients: Vec<_> = (0..SET_KEYS).map(|_| cluster.connect(node)).collect();
     while !stop.is_cancelled() {
         let sets: Vec<_> = keys.by_ref().take(SET_KEYS).map(|key| format!("SET {key} 1")).collect();
         let updates = keys.by_ref().take(UPDATED_KEYS).map(|key| format!("INCR {key}count")).collect();
         for (commands, round_trips) in [(sets, SET_ROUND_TRIPS_MAX), (updates, UPDATE_ROUND_TRIPS_MAX)] {
             let began = Instant::now();
-            let replies = client.pipeline(&commands).await;
+            clients.iter().zip(&commands).for_each(|(client, command)| client.send(&[command]));
+            let mut replies = Vec::new();
+            for client in &mut clients[..commands.len()] {
+                replies.push(client.reply().await);
+            }
             if let Some(error) = replies.iter().find(|reply| reply.as_ref().is_none_or(|text| text.starts_with('-'))) {
                 return Err(format!("a bystander fails:\n{} at node {node}: {error:?}", commands[0]));
             }

@@ -105,11 +105,11 @@ pub(crate) async fn run(seed: u64, history: &History) -> Result<(), Violation> {
     sleep(3 * request_timeout).await;
     bystanders.stop().await?;
 
-    // Only a transaction may lock a key that has its quorum. The pipeline of a strict connection is one.
-    for (load, may_fail) in [(Load::Timelines, read_quorum > 1), (Load::Transfers, true)] {
+    // A transaction may lock a key that has its quorum, but only if other keys have lost theirs. A pipeline is a transaction.
+    for load in [Load::Timelines, Load::Transfers] {
         let keys = load.keys(&cluster, &failing).into_iter().filter(|key| keeps_quorum(&cluster, key, &failing));
         let commands: Vec<_> = keys.map(|key| format!("EXPIRE {key} 999")).collect();
-        send(&cluster, live[0], &commands, may_fail && failures > 1).await?;
+        send(&cluster, live[0], &commands, failures > 1).await?;
     }
     stop.cancel();
     clients.join_all().await.into_iter().collect()

@@ -12,12 +12,8 @@ use crate::{env_number, fixed_scenarios, schedule_seeds, theme};
 /// Seeds after which a mutation counts as not caught.
 const SEEDS: u64 = 1_000;
 
-const HARMS_TO_BYSTANDERS: [Mutation; 4] = [
-    Mutation::ClaimHasOtherKeys,
-    Mutation::PipelineIsDistributedTransaction,
-    Mutation::RepliesPushOutEntries,
-    Mutation::AnyProgressExtendsDeadline,
-];
+const HARMS_TO_BYSTANDERS: [Mutation; 3] =
+    [Mutation::ClaimHasOtherKeys, Mutation::RepliesPushOutEntries, Mutation::AnyProgressExtendsDeadline];
 
 const LOSSES_IN_POWER_CUTS: [Mutation; 2] = [Mutation::FormerKeyGoesBeforeSync, Mutation::MovesEndBeforeSync];
 
@@ -165,7 +161,6 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::CancelledPopIsKept
         | Mutation::LastWaiterIsWoken
         | Mutation::TurnOutlastsWaiter
-        | Mutation::UpdateOvertakesWrite
         | Mutation::QueryOvertakesUpdate
         | Mutation::ListingMissesItsRound
         | Mutation::EventsIgnoreOwnQuorum => &["sessions in a healthy cluster"],
@@ -218,7 +213,6 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::LaggingPeerOutdatesSnapshot
         | Mutation::AnyProgressExtendsDeadline
         | Mutation::RepliesPushOutEntries
-        | Mutation::PipelineIsDistributedTransaction
         | Mutation::ClaimHasOtherKeys
         | Mutation::WaveIsUnordered
         | Mutation::WriteOvertakesMessage
@@ -246,8 +240,6 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::WatchIgnoresTombstone
         | Mutation::WatchedTombstoneIsDropped
         | Mutation::OperationsGoSideBySide
-        | Mutation::OrderedOperationsFormRuns
-        | Mutation::OrderedUpdatesFormRuns
         | Mutation::UpdatesGoSideBySide => &["model of all commands"],
         Mutation::InvalidationOvertakesWrite => &["model of notifications", "model of caches"],
         Mutation::UnlinkedProposerIsGone => &["model of caches"],

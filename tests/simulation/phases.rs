@@ -34,7 +34,7 @@ async fn each_kind_of_request_names_the_peer_that_it_has_waited_for() {
     let cases: [(&[&str], _, _); 6] = [
         (&["SET a v"], 1, "; key a)"),
         (&["GET a"], 1, "; key a)"),
-        (&["SET b v", "SET longer v"], 1, "; key longer)"),
+        (&["SET b v", "SET longer v"], 1, "; key b)"),
         (&["SELECT 2", "INCR counter"], 1, "; key counter (db 2))"),
         (&["MULTI", "INCR first", "INCR second", "EXEC"], 1, "; key first)"),
         (&["DBSIZE"], 2, " ms)"),

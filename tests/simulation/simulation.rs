@@ -86,7 +86,6 @@ impl Simulation {
             let rules: Vec<_> = ('a'..='z').chain('0'..='9').map(|first| format!("{first}={first}")).collect();
             setup.config.hash_tags = rules.join(" ").parse().unwrap();
         }
-        setup = setup.with(|config| config.ordered_pipelines = seed % 29 < 10);
         // Otherwise few plain writes would be left in doubt.
         setup.fast_paths.contended_writes_as_updates = seed % 19 < 7;
         if seed % 23 == 9 {

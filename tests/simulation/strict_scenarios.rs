@@ -12,7 +12,6 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     Some(match mutation {
         Mutation::WriteGoesKeyByKey | Mutation::DistributedWriteIsRead => a_write_of_several_keys_is_one_step,
         Mutation::OperationsGoSideBySide | Mutation::UpdatesGoSideBySide => a_pipeline_takes_effect_in_its_order,
-        Mutation::OrderedOperationsFormRuns | Mutation::OrderedUpdatesFormRuns => an_ordered_pipeline_has_no_runs,
         Mutation::UnconfirmedReplicaIsRead => a_node_without_a_copy_shows_what_it_has_acknowledged,
         Mutation::VersionIsNotChecked => a_replica_reads_a_write_that_it_has_missed,
         Mutation::KeysAreReadOnce => keys_with_different_replicas_are_read_at_one_moment,
@@ -31,15 +30,13 @@ async fn near_and_far() -> (Arc<TestCluster>, [String; 2]) {
 }
 
 /// Sends commands that change both keys. Whoever has seen the change of the near one has to find that of the far one.
-async fn assert_far_key_is_not_later(pipeline: &str, is_ordered: bool) {
+async fn assert_far_key_is_not_later(pipeline: &str, read_quorum: u16) {
     let (cluster, [near, far]) = near_and_far().await;
-    if is_ordered {
-        assert_eq!(cluster.call(0, "CONFIG SET ordered-pipelines yes").await, ClientReply::value("+OK"));
-    }
     assert_eq!(cluster.call(1, &format!("MSET {near} 0 {far} 0")).await, ClientReply::value("+OK"));
     cluster.sleep_ms(500).await;
     let commands = pipeline.replace("$near", &near).replace("$far", &far);
-    let client = cluster.connect(0);
+    let mut client = cluster.connect(0);
+    client.call(&format!("QUORUM READ {read_quorum}")).await;
     client.send(&commands.split(", ").collect::<Vec<_>>());
     while cluster.get(1, &near).await == ClientReply::value("0") {
         assert!(cluster.elapsed_ms() < 10_000, "{pipeline} has no effect");
@@ -52,27 +49,46 @@ async fn assert_far_key_is_not_later(pipeline: &str, is_ordered: bool) {
 #[tokio::test(start_paused = true)]
 async fn a_write_of_several_keys_is_one_step() {
     for command in ["MSET $near 1 $far 1", "DEL $near $far", "UNLINK $far $near"] {
-        assert_far_key_is_not_later(command, false).await;
+        assert_far_key_is_not_later(command, 2).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pipeline_takes_effect_in_its_order() {
-    for pipeline in
-        ["SET $far 1, DEL $near", "SET $far 1, INCR $near", "INCR $far, SET $near 1", "INCR $far, DECR $near"]
-    {
-        assert_far_key_is_not_later(pipeline, false).await;
+    for pipeline in [
+        "SET $far 1, SET $near 1",
+        "SET $far 1, DEL $near",
+        "SET $far 1, INCR $near",
+        "INCR $far, SET $near 1",
+        "INCR $far, DECR $near",
+    ] {
+        for read_quorum in [1, 2] {
+            assert_far_key_is_not_later(pipeline, read_quorum).await;
+        }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ordered_pipeline_has_no_runs() {
+async fn repeats_of_one_command_keep_their_order() {
     for command in ["SET $ 1", "INCR $", "DEL $", "EVAL return(redis.call('INCR',KEYS[1])) 1 $"] {
         for keys in [&["$far", "$near"][..], &["a", "b", "$far", "$near", "c"]] {
             let commands: Vec<_> = keys.iter().map(|key| command.replace('$', key)).collect();
-            assert_far_key_is_not_later(&commands.join(", "), true).await;
+            assert_far_key_is_not_later(&commands.join(", "), 2).await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_without_a_quorum_fails_no_other_command_of_its_pipeline() {
+    let (cluster, [near, far]) = near_and_far().await;
+    for node in [3, 4] {
+        cluster.crash(node);
+        cluster.until_unlinked(node).await;
+    }
+    let commands = [&near, &near, &far, &near, &near].map(|key| format!("INCR {key}"));
+    let mut replies = cluster.call_all(0, &commands).await;
+    assert!(matches!(replies.remove(2), ClientReply::NotWritten(_)));
+    assert_eq!(replies, [":1", ":2", ":3", ":4"].map(ClientReply::value));
 }
 
 #[tokio::test(start_paused = true)]

@@ -313,8 +313,6 @@ mutations! {
     AnyProgressExtendsDeadline,
     /// Long replies stay in their entries, so that a full ledger drops the entries of others for them.
     RepliesPushOutEntries,
-    /// Pushes and trims of lists with different replicas travel as one series.
-    PipelineIsDistributedTransaction,
     /// A claim also stops the requests for other keys.
     ClaimHasOtherKeys,
     /// Clients that are woken together pop in any order.
@@ -353,14 +351,10 @@ mutations! {
     LaggingCopyIsRead,
     /// A strict connection is told of a change as soon as one replica has stored it.
     InvalidationOvertakesWrite,
-    /// The updates of a strict connection keep their order only for each key.
+    /// The updates of a pipeline keep their order only for each key.
     UpdatesGoSideBySide,
-    /// The reads and plain writes of a strict connection keep their order only for each key.
+    /// The reads and plain writes of a pipeline keep their order only for each key.
     OperationsGoSideBySide,
-    /// A run of updates goes side by side despite `ordered_pipelines`.
-    OrderedUpdatesFormRuns,
-    /// A run of reads or plain writes goes side by side despite `ordered_pipelines`.
-    OrderedOperationsFormRuns,
     /// Keys that were read one by one count as of one moment.
     KeysAreReadOnce,
     /// Keys count as of one moment although the own copies have changed while another replica checked them.
@@ -389,8 +383,6 @@ mutations! {
     LastWaiterIsWoken,
     /// The clients behind a woken one go on waiting for it after it has been served.
     TurnOutlastsWaiter,
-    /// An update does not wait for the reads and plain writes before it in its pipeline.
-    UpdateOvertakesWrite,
     /// A query does not wait for the writes and updates before it in its pipeline.
     QueryOvertakesUpdate,
     /// A script lists the keys of the store although earlier updates of its round have changed them.

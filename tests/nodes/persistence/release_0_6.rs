@@ -14,7 +14,8 @@ fn assert_filled(cluster: &Cluster) {
     let (_directory, layout) = with_directory(1, "");
     let twin = Cluster::start(&layout);
     run(&mut twin.node(0).client(), SAMPLE_COMMANDS);
-    run(&mut twin.node(0).client(), LATER_COMMANDS);
+    // The sample has stored this setting, which no longer exists.
+    run(&mut twin.node(0).client(), &LATER_COMMANDS.replace("CLUSTER SET ordered_pipelines yes\n", ""));
     assert!(contents(cluster.node(0).client()) == contents(twin.node(0).client()));
 
     let mut client = cluster.node(0).client();

@@ -45,7 +45,8 @@ features! {
     SmallColdLimit 50,
     Rules 25,
     Events 30,
-    OrderedPipelines 30,
+    /// Clients change several keys by pipelines, and never by transactions or scripts.
+    OnlyPipelines 30,
     NoHints 20,
     /// No tombstone waits for an absent node, which is excluded instead.
     NoRoomForTombstones 20,

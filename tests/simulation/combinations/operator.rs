@@ -42,7 +42,6 @@ impl Plan {
             (has_directory, "appendonly", "yes".to_owned()),
             (has_directory, "appendfsync", "always".to_owned()),
             (true, "notify_keyspace_events", "KEA".to_owned()),
-            (true, "ordered_pipelines", "yes".to_owned()),
             (!self.has(Feature::SingleNode), "read_quorum", "2".to_owned()),
         ];
         let mut rng = self.rng(Feature::ChangeOfSettings);

@@ -81,7 +81,6 @@ impl Plan {
             (Feature::MemoryLimit, "maxmemory_policy", self.policy()),
             (Feature::ColdValues, "cold_bytes_max", cold_bytes_max),
             (Feature::Events, "notify_keyspace_events", "KEA"),
-            (Feature::OrderedPipelines, "ordered_pipelines", "yes"),
             (Feature::IdleTimes, "track_idle_time", "yes"),
             (Feature::NoHints, "hint_bytes_max", "0"),
             (Feature::NoRoomForTombstones, "tombstone_bytes_max", "0"),

@@ -96,7 +96,7 @@ fn a_catch_up_saves_no_keys_from_eviction() {
 
 #[test]
 fn copies_that_cannot_be_evicted_add_up_at_other_nodes() {
-    let features = "FiveNodes,SnapshotsOnly,MemoryLimit,EvictsVolatileKeys,ColdValues,SmallColdLimit,OrderedPipelines,\
+    let features = "FiveNodes,SnapshotsOnly,MemoryLimit,EvictsVolatileKeys,ColdValues,SmallColdLimit,\
         FullDisk,LostDisk,Cache,Backlog,Transactions,AllCommands,Indexes,BusyKeys,Copies";
     assert_holds(features, 975_167_526..975_167_527);
 }
@@ -108,7 +108,7 @@ fn a_node_far_above_its_limit_lists_a_few_keys() {
 
 #[test]
 fn a_replica_that_refuses_a_write_needs_no_hints_to_tell_its_caches() {
-    let features = "StrictReads,SyncAlways,MemoryLimit,OrderedPipelines,NoHints,ChangeOfRules,SlowDisk,SmallKeys,\
+    let features = "StrictReads,SyncAlways,MemoryLimit,NoHints,ChangeOfRules,SlowDisk,SmallKeys,\
         Scripts,Invalidations";
     assert_holds(features, 821_436..821_437);
 }

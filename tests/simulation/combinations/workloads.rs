@@ -85,6 +85,9 @@ impl Plan {
 
     /// A random form for changes.
     pub(super) fn form(self, rng: &mut SeededRng) -> Form {
+        if self.has(Feature::OnlyPipelines) {
+            return Form::Pipeline;
+        }
         let mut forms = vec![Form::Pipeline];
         if self.has(Feature::Transactions) {
             forms.push(Form::Transaction);

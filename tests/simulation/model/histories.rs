@@ -57,7 +57,7 @@ impl Histories {
             for key in keys {
                 trial.read_finally(&read_of(key)).await?;
             }
-            one_redis::check(&trial.operations(), trial.model().workload.order(&trial.environment().cluster))
+            one_redis::check(&trial.operations(), one_redis::Order::Total)
                 .map_err(|violation| trial.with_context(&violation))?;
         }
         Ok(())

@@ -14,7 +14,7 @@ mod workers;
 use std::sync::{Arc, OnceLock};
 
 use crate::checker::Violation;
-use crate::checker::one_redis::{Command, Form, Order};
+use crate::checker::one_redis::{Command, Form};
 use crate::support::cluster::TestCluster;
 use crate::support::history::History;
 use crate::support::rng::SeededRng;
@@ -73,14 +73,6 @@ pub(crate) struct Model {
 impl Workload {
     fn read_quorum(self) -> u16 {
         if matches!(self, Self::Writes | Self::NodeReads | Self::Workers | Self::Searches) { 1 } else { 2 }
-    }
-
-    fn order(self, cluster: &TestCluster) -> Order {
-        match self.read_quorum() {
-            1 => Order::PerKey,
-            _ if cluster.config.ordered_pipelines => Order::Total,
-            _ => Order::AcrossKeys,
-        }
     }
 
     fn admits(self, command: &Command) -> bool {

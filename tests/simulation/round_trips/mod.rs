@@ -36,9 +36,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
 async fn check(feature: Option<Feature>, examples: &[String]) {
     let mut offenders = Vec::new();
     for (nodes, round_trips_max) in ROUND_TRIPS_MAX {
-        // The setting for the order of pipelines changes nothing with R = 1.
-        let least_quorum = if feature == Some(Feature::OrderedPipelines) { 2 } else { 1 };
-        for read_quorum in least_quorum..=2 {
+        for read_quorum in 1..=2 {
             let mut trials = Trials::start(nodes, read_quorum, feature).await;
             for example in examples {
                 let commands = example.split(';').count();
@@ -111,25 +109,18 @@ async fn nor_for_a_client_that_tracks_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nor_in_ordered_pipelines() {
-    check(Some(Feature::OrderedPipelines), &examples().map(String::from).collect::<Vec<_>>()).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn ordered_pipelines_cost_what_the_manual_says() {
+async fn pipelines_cost_what_the_manual_says() {
     let mut rows = Vec::new();
     for nodes in [3, 5] {
-        for (feature, setting) in [(None, false), (Some(Feature::OrderedPipelines), true)] {
-            let mut trials = Trials::start(nodes, 2, feature).await;
-            let mut cells = vec![nodes.to_string(), setting.to_string()];
-            for example in ["GET $v", "SET $v 1", "HSET $h field 1"] {
-                for count in [2, 100] {
-                    cells.push(trials.round_trips(example, count).await.to_string());
-                }
+        let mut trials = Trials::start(nodes, 2, None).await;
+        let mut cells = vec![nodes.to_string()];
+        for example in ["GET $v", "SET $v 1", "HSET $h field 1"] {
+            for count in [2, 100] {
+                cells.push(trials.round_trips(example, count).await.to_string());
             }
-            rows.push(format!("| {} |", cells.join(" | ")));
         }
+        rows.push(format!("| {} |", cells.join(" | ")));
     }
     let table = rows.join("\n");
-    assert!(include_str!("../../../docs/consistency.md").contains(&table), "the manual lacks these rows:\n{table}");
+    assert!(include_str!("../../../docs/performance.md").contains(&table), "the manual lacks these rows:\n{table}");
 }

@@ -29,7 +29,6 @@ pub(crate) async fn distant_cluster(nodes: u16, read_quorum: u16) -> Arc<TestClu
 pub(super) enum Feature {
     Events,
     Tracking,
-    OrderedPipelines,
 }
 
 /// A cluster for examples.
@@ -53,8 +52,6 @@ impl Trials {
         let mut client = cluster.connect(0);
         if feature == Some(Feature::Events) {
             assert_eq!(client.call("CONFIG SET notify-keyspace-events KEA").await, ClientReply::value("+OK"));
-        } else if feature == Some(Feature::OrderedPipelines) {
-            assert_eq!(client.call("CONFIG SET ordered-pipelines yes").await, ClientReply::value("+OK"));
         }
         assert_eq!(client.call(&format!("FUNCTION LOAD \"{LIBRARY}\"")).await, ClientReply::value("examples"));
         assert_eq!(client.call("FT.CREATE examples PREFIX 1 document SCHEMA t TEXT tag TAG vector VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2").await, ClientReply::value("+OK"));

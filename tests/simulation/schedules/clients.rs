@@ -135,7 +135,7 @@ impl Clients {
     pub(super) fn check(&self, may_fail: impl Fn(&Operation) -> bool) -> Result<(), Violation> {
         let mut operations = self.log.operations.lock().unwrap().clone();
         operations.sort_by_key(|operation| operation.sent.event);
-        one_redis::check(&operations, Order::AcrossKeys).map_err(|violation| self.violation(&violation))?;
+        one_redis::check(&operations, Order::Total).map_err(|violation| self.violation(&violation))?;
         match operations.iter().find(|operation| !operation.has_reply() && !may_fail(operation)) {
             Some(failed) => Err(self.violation(&format!("a request fails although its quorum is up:\n{failed}"))),
             None => Ok(()),

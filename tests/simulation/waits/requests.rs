@@ -14,10 +14,17 @@ pub(super) const PART_KEYS: &[usize] = &[8];
 /// How long one run of the slow script takes.
 pub(super) const SLOW_RUN: Duration = Duration::from_millis(200);
 
+/// The numbers of some keys from each part of a large request.
+pub(super) fn keys_of_all_parts() -> impl Iterator<Item = usize> {
+    (0..KEYS).step_by(5)
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Request {
     Get,
     Set,
+    /// A SET of the key with this number.
+    SetOf(usize),
     /// A pipeline of SETs of keys from all parts.
     Sets,
     Incr,
@@ -56,7 +63,8 @@ impl Request {
         match self {
             Self::Get => one("GET {k0}"),
             Self::Set => one("SET {k0} 1"),
-            Self::Sets => (0..KEYS).step_by(5).map(|key| format!("SET {{k{key}}} 1")).collect(),
+            Self::SetOf(key) => one(&format!("SET {{k{key}}} 1")),
+            Self::Sets => keys_of_all_parts().map(|key| format!("SET {{k{key}}} 1")).collect(),
             Self::Incr => one("INCR {k0}"),
             Self::Transaction => ["MULTI", "INCR {k0}", "INCR {k9}", "EXEC"].map(String::from).into(),
             Self::Script => {

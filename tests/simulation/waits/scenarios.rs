@@ -6,7 +6,7 @@ use ringkv::mutation::Mutation;
 use tokio::time::{Instant, timeout};
 
 use super::contest::{Contest, Fault, REQUEST_TIMEOUT, timed};
-use super::requests::{Request, SLOW_RUN};
+use super::requests::{Request, SLOW_RUN, keys_of_all_parts};
 use crate::support::cluster::{ClientReply, index};
 
 /// The scenario that fails if this rule is broken.
@@ -39,11 +39,26 @@ fn contests(clients: &[(usize, Request)]) -> impl Iterator<Item = Contest> {
 #[tokio::test(start_paused = true)]
 async fn many_keys_beside_sets_take_at_most_three_times_as_long_as_alone() {
     for large in [Request::MSet, Request::Del] {
-        for contest in contests(&[(0, large), (0, Request::Sets), (1, Request::Sets), (2, Request::Sets)]) {
+        let sets = keys_of_all_parts().enumerate().map(|(writer, key)| (writer % 3, Request::SetOf(key)));
+        let clients: Vec<_> = std::iter::once((0, large)).chain(sets).collect();
+        for contest in contests(&clients) {
             let waits = contest.run().await.unwrap();
             let longest: Vec<_> = waits.iter().map(|waits| waits.longest).collect();
             let alone = waits[0].alone;
             assert!(longest.iter().all(|&wait| wait <= 3 * alone), "{longest:?}, alone {alone:?}: {contest:?}");
+        }
+    }
+}
+
+/// The pipelines are transactions of the same keys, so each of the four requests waits for the three others.
+#[tokio::test(start_paused = true)]
+async fn many_keys_take_turns_with_pipelines_of_sets() {
+    for large in [Request::MSet, Request::Del] {
+        for contest in contests(&[(0, large), (0, Request::Sets), (1, Request::Sets), (2, Request::Sets)]) {
+            let waits = contest.run().await.unwrap();
+            let longest = waits.iter().map(|waits| waits.longest).max().unwrap();
+            let one_turn_each: Duration = waits.iter().map(|waits| waits.alone).sum();
+            assert!(longest <= 2 * one_turn_each, "{longest:?}, alone {one_turn_each:?}: {contest:?}");
         }
     }
 }

@@ -86,9 +86,6 @@ pub struct ClusterConfig {
     pub write_quorum: u16,
     /// R, if the user has chosen it: how many nodes a read queries. 1 to N. [`Self::effective_read_quorum`] has the default.
     pub read_quorum: Option<u16>,
-    /// Whether a run of the same command in a pipeline of a strict connection keeps its order across keys. It applies to the
-    /// clients of this node, so it can be changed node by node. False by default.
-    pub ordered_pipelines: bool,
     /// How many positions each node has on the ring. No node is primary for more than 1.05 times the mean of the slots.
     /// More positions bring the least busy node closer to the mean, let less data move when a node joins, and lengthen the
     /// slot map that clients load. 1 to 4096; 256 by default.
@@ -187,7 +184,6 @@ impl ClusterConfig {
             replication_factor: 1,
             write_quorum: 1,
             read_quorum: None,
-            ordered_pipelines: false,
             virtual_nodes: defaults::VIRTUAL_NODES,
             request_timeout_ms: defaults::REQUEST_TIMEOUT_MS,
             max_clock_drift_ms: defaults::MAX_CLOCK_DRIFT_MS,

@@ -296,8 +296,6 @@ rows! {
         dashed_key(), effect(MemoryPolicy), heading(STORAGE), page("memory.md");
     /// The channels of the users that this node creates.
     acl_pubsub_default, Kind::Choice(AclPubsubDefault::WORDS), effect(Live), page("users.md");
-    /// With R = 2, whether a run of the same command in a pipeline keeps its order across keys, too.
-    ordered_pipelines, Kind::Switch, effect(Live), page("consistency.md#ordered-pipelines");
     /// The version of Redis that a node reports. It changes no other reply.
     redis_version, Text::new("VERSION", "such as \"7.4\" or \"8.0.2\""),
         effect(Live), page("differences.md#the-version-of-redis");

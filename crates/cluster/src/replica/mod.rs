@@ -119,8 +119,6 @@ pub struct Replica {
     pub(crate) sent_results: SentResults,
     /// The limits of transactions and scripts.
     pub limits: UpdateLimits,
-    /// The setting `ordered_pipelines`, as it is now.
-    ordered_pipelines: AtomicBool,
     /// What transactions, repairs and buffers hold at present.
     pub working_memory: WorkingMemory,
     /// Values of keys that this node proposes and does not keep.
@@ -197,7 +195,6 @@ impl Replica {
             progress: Progress::default(),
             sent_results: SentResults::default(),
             limits: UpdateLimits::default(),
-            ordered_pipelines: config.ordered_pipelines.into(),
             working_memory: WorkingMemory::default(),
             value_cache: ValueCache::default(),
             assignments: Assignments::default(),
@@ -330,17 +327,6 @@ impl Replica {
     #[inline]
     pub(crate) fn next_id_at(&self, now: UnixMs) -> Version {
         Version::new(self.clock.tick(now), self.number, self.incarnation())
-    }
-
-    /// Whether the runs in the pipelines of strict connections keep their order.
-    #[inline]
-    pub fn orders_pipelines(&self) -> bool {
-        self.ordered_pipelines.load(Ordering::Relaxed)
-    }
-
-    /// Sets whether repeats of one command in a strict connection's pipeline keep their order across keys.
-    pub fn set_ordered_pipelines(&self, are_ordered: bool) {
-        self.ordered_pipelines.store(are_ordered, Ordering::Relaxed);
     }
 
     /// What links send before this node's requests.

@@ -42,7 +42,7 @@ impl Context<'_> {
         }
         acl::check(self, spec)?;
         pubsub::check_allowed(self.state, spec)?;
-        if self.batch.checks_writes {
+        if self.batch.conditions.checks_each_command {
             if spec.uses_data() && !spec.is_internal() && self.server.node.history.is_kept_out() {
                 return Err(CommandError::text(KEPT_OUT));
             }

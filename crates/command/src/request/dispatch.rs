@@ -68,7 +68,7 @@ pub fn dispatch(
     let is_restricted = state.may_qualify
         | state.transaction.is_some()
         | state.subscriber.is_some()
-        | batch.checks_writes
+        | batch.conditions.checks_each_command
         | batch.cold.is_in_use;
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
     if (is_restricted || context.state.login.needs_check() && !context.state.login.has_shortcut(spec.id, request))
@@ -91,10 +91,10 @@ pub fn dispatch(
 /// and serves one whose keys are tracked or have events; `None` if it is to be served as usual.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
-    if context.batch.checks_writes && context.must_send_replies_first() {
+    if context.batch.conditions.checks_each_command && context.must_send_replies_first() {
         return Some(Flow::Barrier);
     }
-    if context.batch.hold.is_some()
+    if context.batch.conditions.hold.is_some()
         && let Some(flow) = holding::hold_back(context, spec)
     {
         return Some(flow);
@@ -128,20 +128,20 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
 fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     let Context { server, client, resume_at, now, .. } = *context;
     // A long command takes many batches, and to examine all its names in each of them would take quadratic time.
-    if context.batch.is_qualified || resume_at > 0 && context.state.names_are_keys {
+    if context.batch.unfinished.is_qualified || resume_at > 0 && context.state.names_are_keys {
         return None;
     }
-    let begun = context.batch.qualified.take().map(|requests| *requests);
+    let begun = context.batch.unfinished.qualified.take().map(|requests| *requests);
     let qualified = begun.or_else(|| context.state.qualify(context.server, spec, context.request));
     context.state.names_are_keys = qualified.is_none();
     let qualified = qualified?;
-    context.batch.is_qualified = true;
+    context.batch.unfinished.is_qualified = true;
     let request = &qualified.first();
     let invocation = Invocation { request, slot: Slot::of_key(request.arg(1)), resume_at };
     let flow = dispatch(server, client, context.state, invocation, now, context.batch);
-    context.batch.is_qualified = false;
+    context.batch.unfinished.is_qualified = false;
     if matches!(flow, Flow::Resume(_)) {
-        context.batch.qualified = Some(Box::new(qualified));
+        context.batch.unfinished.qualified = Some(Box::new(qualified));
     }
     Some(flow)
 }

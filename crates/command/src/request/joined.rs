@@ -76,7 +76,7 @@ pub fn serve_searches<'a>(
         // An error may stand for a reply that has found no room.
         let size =
             |reply: &EncodedReply| if is_error(&reply.bytes) { expected_replies::BYTES_MAX } else { reply.bytes.len() };
-        batch.expected_searches.get_or_insert_default().finish(replies.iter().map(size));
+        batch.room.expected_searches.get_or_insert_default().finish(replies.iter().map(size));
         batch.add_whole_replies(replies);
     })
 }

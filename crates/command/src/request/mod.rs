@@ -14,6 +14,7 @@ mod large_tests;
 pub(super) mod node_commands;
 pub(super) mod query;
 pub(crate) mod reserve;
+pub(super) mod stages;
 pub(crate) mod streaming;
 pub(super) mod strict_reads;
 pub(super) mod updates;

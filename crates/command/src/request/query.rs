@@ -4,6 +4,7 @@
 //! and outside of any lock. Otherwise the keys are read like those of a GET, and the coordinator makes the reply.
 //! A query that goes through many elements runs on a thread of its own.
 
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_cluster::coordinator::UpdateRef;
 use ringkv_cluster::handler::{CurrentValue, UpdateContext};
@@ -16,13 +17,13 @@ use super::batch::large_values::PieceSource;
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
 use super::strict_reads;
-use super::updates::{Kind, Place, Route, route};
+use super::updates::Route;
 use crate::catalog::spec::CommandSpec;
 
 impl Context<'_> {
     /// Serves a query whose keys are the arguments at `positions`; `slot` is that of the first.
     pub(crate) fn query(&mut self, spec: &CommandSpec, slot: Slot, args: &[&[u8]], positions: &[usize]) -> Flow {
-        if self.batch.is_strict {
+        if self.batch.conditions.reads_strictly {
             let is_brief = positions.len() == 1 && self.may_forward_query(slot);
             return strict_reads::serve(self, positions, ReplyKind::Query, is_brief);
         }
@@ -30,11 +31,11 @@ impl Context<'_> {
         let slots: SmallVec<[Slot; 4]> =
             std::iter::once(slot).chain(keys[1..].iter().map(|key| Slot::of_key(key))).collect();
         let (server, protocol) = (self.server, self.state.protocol);
-        let place =
-            if server.coordinator.may_read_local(self.state.quorum, slot) { Place::Here } else { Place::Cluster };
-        let route = route(Kind::Query, place, self.batch.earlier(|| (!spec.uses_unnamed_keys).then_some(&slots)));
-        if route == Route::NextBatch {
-            return if spec.uses_unnamed_keys { Flow::Barrier } else { self.follow_with(slot, positions) };
+        if spec.uses_unnamed_keys && self.batch.has_changes() {
+            return Flow::Barrier;
+        }
+        if slots.iter().any(|&slot| self.batch.read_has_to_wait(slot)) && !is_on(Mutation::QueryOvertakesUpdate) {
+            return self.follow_with(slot, positions);
         }
         if spec.uses_unnamed_keys && server.replica.topology.is_single_node() {
             // Only an update sees all keys as they are at one moment.
@@ -46,7 +47,7 @@ impl Context<'_> {
                 self.join_batch(self.to_update(spec, slot, positions), Route::Now)
             };
         }
-        if route == Route::Now
+        if server.coordinator.may_read_local(self.state.quorum, slot)
             && !spec.uses_unnamed_keys
             && let Some(records) = self.own_records(&keys, &slots)
         {
@@ -81,10 +82,10 @@ impl Context<'_> {
     /// Only the replies of other nodes count, since this node streams its own.
     pub(crate) fn count_query(&mut self, spec: &CommandSpec, slot: Slot) -> Flow {
         let is_counted = self.server.node.memory.limit() > 0
-            && self.batch.requests_left > 1
+            && self.batch.conditions.requests_left > 1
             && may_return_all(spec)
             && self.may_forward_query(slot);
-        if is_counted && self.batch.expected_replies.add(0) { Flow::Yield } else { Flow::Next }
+        if is_counted && self.batch.room.expected_replies.add(0) { Flow::Yield } else { Flow::Next }
     }
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.

@@ -1,8 +1,8 @@
 //! The commands of a strict connection that only read.
 //!
-//! The first *run* of a batch, which is the same command for one key each, goes side by side. With any other command, all reads
-//! have to be of one moment. They are carried out in the same way, and then it is verified that no key has changed meanwhile.
-//! If one has, the commands from there on are repeated as updates. These wait for their turn, so busy writers cannot starve them.
+//! The reads of a batch go side by side, and then it is verified that no key has changed meanwhile. So they are of one moment,
+//! which fits any order.
+//! If a key has changed, the commands from there on are repeated as updates. These wait for their turn, so busy writers cannot starve them.
 //! Many keys are first read once more under a claim, which is much cheaper.
 
 use ringkv_base::ring::Slot;
@@ -11,6 +11,7 @@ use ringkv_base::topology::Quorum;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Operation, Outcomes, StrictReads};
 
+use super::batch::conditions::PipelineOrder;
 use super::batch::{ReplyKind, RequestBatch};
 use super::context::{Context, Flow};
 use super::updates::{Route, run_batch};
@@ -24,16 +25,16 @@ pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyK
     let slot_at = |position| if position == 1 { slot } else { Slot::of_key(request.arg(position)) };
     let as_update = |context: &Context<'_>| context.to_update(spec, slot_at(positions[0]), positions);
     if spec.uses_unnamed_keys {
-        return context.join_batch(as_update(context), Route::AfterOperations);
-    } else if context.batch.has_write_of(slot) {
+        return context.join_batch(as_update(context), Route::WithBatch);
+    } else if context.batch.read_has_to_wait(slot) {
         return context.follow_with(slot_at(positions[0]), positions);
     }
-    if positions.len() > 1 || !context.batch.continues_run() {
+    if positions.len() > 1 || !context.batch.work.operations.is_empty() {
         context.batch.push_repeatable(as_update(context));
     }
     if kind == ReplyKind::Query {
         let query = as_update(context);
-        context.batch.queries.push(query);
+        context.batch.work.queries.push(query);
     }
     for &position in positions {
         context.batch.push_read(slot_at(position), request.bytes(position), is_brief);
@@ -43,7 +44,7 @@ pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyK
 }
 
 /// Carries out the reads of a batch and its queries. Returns the outcomes of the reads. A batch that `only_reads` has no updates.
-pub fn read_strictly<'a>(
+pub(super) fn read_strictly<'a>(
     server: &'a Server,
     batch: &'a mut RequestBatch,
     quorum: Quorum,
@@ -54,7 +55,8 @@ pub fn read_strictly<'a>(
     Box::pin(async move {
         let wants_one_moment = batch.has_repeatable();
         let mut reads = StrictReads::new(&server.coordinator, quorum, reads);
-        let mut outcomes = batch.merge_own_reads(reads.read(wants_one_moment, now).await, Outcomes::new());
+        let mut outcomes = reads.read(wants_one_moment, now).await;
+        batch.note_reads(&outcomes);
         let has_queries = batch.has_queries();
         let mut postponed = None;
         if has_queries {
@@ -70,7 +72,7 @@ pub fn read_strictly<'a>(
             if postponed.is_some() {
                 batch.postpone_as_updates(server, repeated);
             } else if !repeated.is_empty() {
-                batch.add_query_replies(Box::pin(run_batch(server, repeated, true)).await);
+                batch.add_query_replies(Box::pin(run_batch(server, repeated, PipelineOrder::Total)).await);
             }
         }
         outcomes

@@ -2,7 +2,7 @@
 {{- define "ringkv.clusterToml" -}}
 {{- $name := include "ringkv.name" . -}}
 {{- $host := ternary "[::]" .Values.bindAddress (eq .Values.bindAddress "::") -}}
-{{- $inClusterTable := list "maxmemory_policy" "acl_pubsub_default" "ordered_pipelines" "redis_version" "move_rate" "read_repair_chance" -}}
+{{- $inClusterTable := list "maxmemory_policy" "acl_pubsub_default" "redis_version" "move_rate" "read_repair_chance" -}}
 {{- $agreed := list "replication_factor" "write_quorum" "read_quorum" "virtual_nodes" "request_timeout_ms" "max_clock_drift_ms" "sync_timeout_ms" "hint_ttl_ms" -}}
 {{- range $key, $_ := .Values.settings -}}
 {{- if has $key $agreed -}}

@@ -80,16 +80,6 @@ impl Command {
         self.declared_keys().iter().any(|key| other.declared_keys().contains(key))
     }
 
-    /// Whether it belongs to the run of the command before it in a pipeline.
-    pub(super) fn continues_run_of(&self, before: &Self) -> bool {
-        match self.form {
-            _ if self.form != before.form => false,
-            Form::Plain => self.calls[0].name() == before.calls[0].name(),
-            Form::Transaction => false,
-            Form::Script | Form::ReadOnlyScript | Form::OpenScript => self.script().0 == before.script().0,
-        }
-    }
-
     fn declared_keys(&self) -> Vec<&str> {
         let mut keys = self.keys();
         if self.form == Form::OpenScript {

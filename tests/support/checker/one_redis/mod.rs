@@ -28,8 +28,6 @@ const STATES_MAX: usize = 1 << 18;
 pub(crate) enum Order {
     /// Those that share a key.
     PerKey,
-    /// All, except those that share no key within a run of one and the same command or script.
-    AcrossKeys,
     /// All.
     Total,
 }

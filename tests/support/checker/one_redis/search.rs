@@ -136,9 +136,7 @@ fn precedes(history: &[Operation], order: Order, earlier: usize, later: usize) -
     if first.connection != second.connection || earlier >= later {
         return false;
     }
-    let mut between = history[earlier + 1..=later].iter().filter(|other| other.connection == first.connection);
-    let is_run = between.all(|other| other.command.continues_run_of(&first.command));
-    order == Order::Total || first.command.shares_key_with(&second.command) || order == Order::AcrossKeys && !is_run
+    order == Order::Total || first.command.shares_key_with(&second.command)
 }
 
 fn set_of(places: impl Iterator<Item = usize>) -> Places {

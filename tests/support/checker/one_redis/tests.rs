@@ -21,7 +21,7 @@ fn history(lines: &[&str]) -> Vec<Operation> {
 }
 
 fn accepts(lines: &[&str]) -> bool {
-    check(&history(lines), Order::AcrossKeys).is_ok()
+    check(&history(lines), Order::Total).is_ok()
 }
 
 #[test]
@@ -49,14 +49,14 @@ fn a_read_of_several_keys_is_of_one_moment() {
 }
 
 #[test]
-fn only_a_run_of_one_command_may_change_its_order() {
+fn no_command_of_a_pipeline_may_change_its_place() {
     let may_swap = |pipeline: &[&str]| {
         let lines = [pipeline, &["1 2 3 MGET a b = *2 _ +y"]].concat();
         assert_eq!(check(&history(&lines), Order::PerKey), Ok(()));
         accepts(&lines)
     };
-    assert!(may_swap(&["0 1 8 SET a x = +OK", "0 1 9 SET b y NX = +OK"]));
-    assert!(may_swap(&["0 1 8 EVAL SET a x = *1 +OK", "0 1 9 EVAL SET b y = *1 +OK"]));
+    assert!(!may_swap(&["0 1 8 SET a x = +OK", "0 1 9 SET b y NX = +OK"]));
+    assert!(!may_swap(&["0 1 8 EVAL SET a x = *1 +OK", "0 1 9 EVAL SET b y = *1 +OK"]));
     assert!(!may_swap(&["0 1 8 SET a x = +OK", "0 1 9 APPEND b y = :1"]));
     assert!(!may_swap(&["0 1 7 SET a x = +OK", "0 1 8 GET c = _", "0 1 9 SET b y = +OK"]));
     assert!(!may_swap(&["0 1 8 EVAL SET a x = *1 +OK", "0 1 9 EVAL APPEND b y = *1 :1"]));
@@ -66,7 +66,7 @@ fn only_a_run_of_one_command_may_change_its_order() {
 #[test]
 fn commands_that_share_a_key_always_keep_their_order() {
     let history = history(&["0 1 2 MSET a x b x = +OK", "0 1 3 MSET c y b y = +OK", "1 4 5 GET b = +x"]);
-    assert!(check(&history, Order::AcrossKeys).is_err());
+    assert!(check(&history, Order::Total).is_err());
     assert!(check(&history, Order::PerKey).is_err());
 }
 
@@ -113,7 +113,7 @@ fn fields_come_in_any_order_but_keep_their_values() {
 #[test]
 fn an_exhausted_search_fails() {
     let history = history(&["0 1 2 INCR n = :1", "0 3 4 INCR n = :2"]);
-    assert!(check_within(&history, Order::AcrossKeys, 2).unwrap_err().contains("given up"));
+    assert!(check_within(&history, Order::Total, 2).unwrap_err().contains("given up"));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_report_has_only_the_commands_that_matter() {
         "1 6 7 MGET a b = *2 +x _",
         "1 9 10 DEL a = :1",
     ]);
-    let report = check(&history, Order::AcrossKeys).unwrap_err();
+    let report = check(&history, Order::Total).unwrap_err();
     assert!(report.starts_with("a read of several keys fits no moment"), "{report}");
     assert!(report.ends_with(&format!("star\n  {}\n* {}", history[1], history[3])), "{report}");
 }

@@ -131,7 +131,7 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         context.state.reply_mode = ReplyMode::On;
     }
     context.state.quorum = configured;
-    context.batch.is_strict = context.state.is_strict();
+    context.batch.conditions.follow_quorums(context.server, context.state);
     context.state.quorum_errors = None;
     context.state.view = context.server.settings.client_view;
     pubsub::reset(context);

@@ -141,8 +141,8 @@ pub(crate) fn quorum(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.state.quorum_errors = errors.or(context.state.quorum_errors);
     context.state.choose_quorum(chosen, context.server.coordinator.quorum());
     context.batch.written_slots.note_write_quorum(chosen.write);
-    context.batch.is_strict = context.state.is_strict();
-    context.server.replica.store.observers().tracking.set_strict(context.client.id, context.batch.is_strict);
+    context.batch.conditions.follow_quorums(context.server, context.state);
+    context.server.replica.store.observers().tracking.set_strict(context.client.id, context.state.is_strict());
     Ok(context.ok())
 }
 

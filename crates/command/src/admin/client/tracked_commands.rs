@@ -70,7 +70,7 @@ pub(crate) fn serve(
     }
     // The window of EXEC covers the commands that it serves on their own.
     let may_write = (spec.flags.contains(Flags::WRITE) || keys.has_script || !keys.written.is_empty())
-        && !context.batch.is_within_exec;
+        && !context.batch.conditions.is_within_exec;
     let is_concerned = || {
         no_loop
             || keys.has_script
@@ -88,7 +88,7 @@ pub(crate) fn serve(
     for key in read {
         tracking.add_reader(client.id, key);
         // The read may go past this copy, which then does not change again.
-        if context.batch.is_strict
+        if context.batch.conditions.reads_strictly
             && server.replica.store.has_intents()
             && let Err(withheld) = server.replica.store.read_decided(Slot::of_key(key), key, true, context.now, |_| ())
         {
@@ -154,7 +154,7 @@ fn serve_write(
     serve: impl FnOnce(&mut Context<'_>) -> Flow,
 ) -> Flow {
     let Context { server, client, now, resume_at, .. } = *context;
-    let (tracking, first) = (&server.replica.store.observers().tracking, context.batch.operations.len());
+    let (tracking, first) = (&server.replica.store.observers().tracking, context.batch.work.operations.len());
     tracking.open_window(client.id);
     context.batch.own_writes.get_or_insert_default().wanted = wanted;
     // Without a report it is unknown whether a key was read after it was written, so the client has to be told.
@@ -163,7 +163,7 @@ fn serve_write(
 
     let batch = &mut *context.batch;
     let own = batch.own_writes.get_or_insert_default();
-    own.add_operations(&batch.operations[first..], || Version::of_writer(server.replica.clock.tick(now), 0));
+    own.add_operations(&batch.work.operations[first..], || Version::of_writer(server.replica.clock.tick(now), 0));
     own.uses.drain(..).for_each(|used| tracking.apply(client.id, &used));
     own.is_open |= keys.has_script || resume_at > 0;
     own.names.extend(keys.written.iter().map(|key| name_of(key).to_vec()));

@@ -101,7 +101,6 @@ fn of_cluster(server: &Server) -> ClusterConfig {
         maxmemory_policy: server.node.memory.policy(),
         acl_pubsub_default: server.users().pubsub_default(),
         redis_version: RedisVersion::reported(),
-        ordered_pipelines: server.replica.orders_pipelines(),
         ..configured
     }
 }

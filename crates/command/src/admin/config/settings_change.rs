@@ -151,7 +151,6 @@ impl<'a> SettingsChange<'a> {
         if self.has(Effect::Live) || self.has(Effect::MemoryLimit) {
             server.users().set_pubsub_default(new.cluster.acl_pubsub_default);
             new.cluster.redis_version.report();
-            server.replica.set_ordered_pipelines(new.cluster.ordered_pipelines);
             live_settings::hand_out(server, old.clone(), new.server.clone());
         }
         Ok(self.apply_to_memory())

@@ -6,7 +6,7 @@ use crate::request::updates::{Motive, WriteWay};
 /// Whether the plain write of the key in argument 1 has to be an update.
 #[inline]
 pub(super) fn is_contended_write(context: &Context<'_>) -> bool {
-    context.batch.has_contended_slots && may_write_as_update(context)
+    context.batch.conditions.has_contended_slots && may_write_as_update(context)
 }
 
 #[cold]
@@ -16,7 +16,7 @@ fn may_write_as_update(context: &Context<'_>) -> bool {
 }
 
 /// Serves a plain write of one key as an update.
-#[cold]
+#[inline(never)]
 pub(super) fn write_as_update(context: &mut Context<'_>) -> Flow {
     context.join_batch_with_single_key(context.batch.timer.current())
 }

@@ -14,7 +14,7 @@ use crate::errors::CommandError;
 use crate::request::batch::{PartialReply, ReplyKind};
 use crate::request::context::{Context, Flow};
 use crate::request::strict_reads;
-use crate::request::updates::{self, Kind, Motive, Place, Route, WriteWay, route};
+use crate::request::updates::{self, Motive, Place, Route, WriteWay, route};
 
 use super::contended_writes::{is_contended_write, write_as_update};
 use super::expiry::{ExpiryUnit, parse_set_options};
@@ -30,9 +30,9 @@ impl Context<'_> {
     pub(crate) fn read(&mut self, query: ReadQuery) -> Flow {
         let request = self.request;
         let slot = self.slot;
-        if self.batch.is_strict {
+        if self.batch.conditions.reads_strictly {
             return strict_reads::serve(self, &[1], ReplyKind::Read(query), query.is_brief());
-        } else if self.batch.has_update_of(slot) {
+        } else if self.batch.read_has_to_wait(slot) {
             return self.follow();
         }
         self.query_key(request, 1, slot, query);
@@ -49,9 +49,9 @@ impl Context<'_> {
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         let query = parse(&args, self.now)?;
         let slot = if argument == 1 { self.slot } else { Slot::of_key(args[argument]) };
-        if self.batch.is_strict {
+        if self.batch.conditions.reads_strictly {
             return Ok(strict_reads::serve(self, &[argument], ReplyKind::Read(query), query.is_brief()));
-        } else if self.batch.has_update_of(slot) {
+        } else if self.batch.read_has_to_wait(slot) {
             return Ok(self.follow_with(slot, &[argument]));
         }
         self.query_key(request, argument, slot, query);
@@ -77,9 +77,6 @@ impl Context<'_> {
     #[inline]
     fn read_key(&mut self, request: &Request<'_>, argument: usize, slot: Slot, query: ReadQuery) {
         let (batch, protocol) = (&mut *self.batch, self.state.protocol);
-        if batch.try_read_own(slot, request.arg(argument), self.now) {
-            return batch.push_reply(1, ReplyKind::Read(query), protocol);
-        }
         let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
         let local_reply = coordinator.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
             batch.timer.add_lookup(lookup.live().is_some());
@@ -96,13 +93,13 @@ impl Context<'_> {
 
     /// Serves MGET or EXISTS if the connection is strict.
     fn read_all_strictly(&mut self, kind: ReplyKind) -> Option<Flow> {
-        (self.batch.is_strict && self.resume_at == 0).then(|| {
+        (self.batch.conditions.reads_strictly && self.resume_at == 0).then(|| {
             let positions: SmallVec<[usize; 16]> = (1..self.request.len()).collect();
             strict_reads::serve(self, &positions, kind, kind == ReplyKind::Existing)
         })
     }
 
-    /// Serves MGET or EXISTS if it has to wait for an update of its batch.
+    /// Serves MGET or EXISTS if it has to wait for an earlier command of its batch.
     #[cold]
     fn follow_with_all(&mut self) -> Flow {
         if self.resume_at > 0 || self.request.len() > KEYS_PER_BATCH_MAX {
@@ -119,7 +116,7 @@ impl Context<'_> {
         }
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
-        if (from..end).any(|argument| self.batch.has_update_of(Slot::of_key(request.arg(argument)))) {
+        if (from..end).any(|argument| self.batch.read_has_to_wait(Slot::of_key(request.arg(argument)))) {
             return self.follow_with_all();
         }
         let (at, first) = (self.batch.out.len(), self.batch.reply_count());
@@ -146,7 +143,7 @@ impl Context<'_> {
         }
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
-        if (from..end).any(|argument| self.batch.has_update_of(Slot::of_key(request.arg(argument)))) {
+        if (from..end).any(|argument| self.batch.read_has_to_wait(Slot::of_key(request.arg(argument)))) {
             return self.follow_with_all();
         }
         let (mut queued, mut counted) = (0, 0);
@@ -161,10 +158,6 @@ impl Context<'_> {
                 return Flow::Resume(argument);
             }
             let slot = Slot::of_key(request.arg(argument));
-            if self.batch.try_read_own(slot, request.arg(argument), self.now) {
-                queued += 1;
-                continue;
-            }
             let _brief = BriefLookups::begin();
             let is_live = |lookup: Lookup<'_>| lookup.live().is_some();
             let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
@@ -198,10 +191,10 @@ impl Context<'_> {
         let batch = &mut *self.batch;
         for slot in (from..end).map(|argument| Slot::of_key(request.arg(argument))) {
             let place = if coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };
-            match route(Kind::Update, place, batch.earlier(|| Some([slot]))) {
-                _ if !use_updates && batch.has_read_of(slot) => return Flow::Barrier,
-                Route::NextBatch => return Flow::Barrier,
-                route => batch.order.waits |= use_updates && route == Route::AfterOperations,
+            if !use_updates && batch.write_has_to_wait(slot, self.state.quorum)
+                || route(place, || batch.earlier(|| Some([slot]))) == Route::NextBatch
+            {
+                return Flow::Barrier;
             }
         }
         let (mut queued, mut counted) = (0, 0);
@@ -233,7 +226,10 @@ impl Context<'_> {
         }
         let (end, coverage) = self.batch_end(request, from, 2);
         let keys = (from..end).step_by(2);
-        if keys.clone().any(|argument| self.batch.has_read_of(Slot::of_key(request.arg(argument)))) {
+        if keys
+            .clone()
+            .any(|argument| self.batch.write_has_to_wait(Slot::of_key(request.arg(argument)), self.state.quorum))
+        {
             return Ok(Flow::Barrier);
         }
         let mut queued = 0;
@@ -285,8 +281,11 @@ impl Context<'_> {
         if is_contended_write(self) {
             return write_as_update(self);
         }
-        if self.batch.has_read_of(slot) {
+        if self.batch.write_has_to_wait(slot, self.state.quorum) {
             return self.follow();
+        }
+        if self.batch.begins_series() && self.may_join_chain(&[1], &[slot]) {
+            return write_as_update(self);
         }
         match self.write_key(request, (1, value), slot, expires_at) {
             true => self.batch.push_reply(1, ReplyKind::Stored, self.state.protocol),

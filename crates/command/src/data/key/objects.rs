@@ -31,7 +31,7 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
     }
     let key = context.request.bytes(2);
     let slot = Slot::of_key(&key);
-    if context.batch.has_write_of(slot) {
+    if context.batch.read_has_to_wait(slot) {
         return Ok(Flow::Barrier);
     }
     let own = replica.store.frequency(slot, &key, context.now);
@@ -60,7 +60,7 @@ pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result
 #[inline(never)]
 pub(crate) fn idle_time(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
     // EXEC serves it alone, and carries out no read for it.
-    if !context.server.settings.track_idle_time && !context.batch.is_within_exec {
+    if !context.server.settings.track_idle_time && !context.batch.conditions.is_within_exec {
         return context.read_one(spec, |_, _| Ok(ReadQuery::IdleTime));
     }
     context.batch.join(context.request, JoinedCommand::IdleTime(context.request.bytes(2)), context.state.protocol);

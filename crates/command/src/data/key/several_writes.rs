@@ -27,7 +27,7 @@ pub(crate) fn write_at_once(context: &mut Context<'_>, spec: &CommandSpec) -> Op
     let Context { server, request, .. } = *context;
     let is_deletion = spec.id != CommandId::MSet;
     let positions = (1..request.len()).step_by(if is_deletion { 1 } else { 2 });
-    match context.batch.long_command.outcome.take() {
+    match context.batch.unfinished.long_command.outcome.take() {
         Some(LongOutcome::Count(deleted)) => return Some(Ok(reply_to_write(context, is_deletion, deleted))),
         Some(_) => return context.update(spec),
         None => {}
@@ -65,7 +65,7 @@ fn write_here(
     is_deletion: bool,
 ) -> Option<Flow> {
     let Context { server, request, now, ref batch, .. } = *context;
-    if batch.checks_writes || batch.has_pending() || is_deletion && batch.own_writes.is_some() {
+    if batch.conditions.checks_each_command || batch.has_pending() || is_deletion && batch.own_writes.is_some() {
         return None;
     }
     if !is_deletion
@@ -76,7 +76,7 @@ fn write_here(
     }
     // The writes of a tracking client are known as its own only on this thread.
     if positions.len() >= LONG_COMMAND_KEYS && batch.own_writes.is_none() {
-        context.batch.long_command.begin(if is_deletion { Access::Delete } else { Access::Write }, request);
+        context.batch.unfinished.long_command.begin(if is_deletion { Access::Delete } else { Access::Write }, request);
         return Some(Flow::Resume(1));
     }
     let write = |position| (request.arg(position), (!is_deletion).then(|| request.arg(position + 1)));

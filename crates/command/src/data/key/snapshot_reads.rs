@@ -10,19 +10,19 @@ use crate::request::context::{Context, Flow};
 
 /// Serves MGET, or goes on with one; `None` in a cluster. The records that do not fit into this batch stay for the next one.
 pub(super) fn read_many(context: &mut Context<'_>) -> Option<Flow> {
-    let records = match context.batch.long_command.outcome.take() {
+    let records = match context.batch.unfinished.long_command.outcome.take() {
         Some(LongOutcome::Records(records)) => Some(records),
         _ if context.resume_at > 0 => None,
         _ if let Some(flow) = begin_if_long(context, Access::Read) => return Some(flow),
         _ => Some(take_snapshot(context)?),
     };
     if let Some(records) = records {
-        context.batch.snapshot = records.into_iter();
-        reply::array(&mut context.batch.out, context.batch.snapshot.len());
+        context.batch.unfinished.snapshot = records.into_iter();
+        reply::array(&mut context.batch.out, context.batch.unfinished.snapshot.len());
     }
     let batch = &mut *context.batch;
     loop {
-        let record = batch.snapshot.next()?;
+        let record = batch.unfinished.snapshot.next()?;
         batch.timer.add_lookup(record.is_some());
         if let Some(value) = record.as_ref().and_then(StoredRecord::large_value) {
             batch.push_large_value(value);
@@ -30,18 +30,18 @@ pub(super) fn read_many(context: &mut Context<'_>) -> Option<Flow> {
             let lookup = record.as_ref().map_or(Lookup::Missing, Lookup::Live);
             read_query::reply_from_store(ReadQuery::ValueOrNil, lookup, context.state.protocol, &mut batch.out);
         }
-        if batch.snapshot.len() == 0 {
-            batch.snapshot = std::vec::IntoIter::default();
+        if batch.unfinished.snapshot.len() == 0 {
+            batch.unfinished.snapshot = std::vec::IntoIter::default();
             return Some(Flow::Next);
         } else if batch.is_full() {
-            return Some(Flow::Resume(context.request.len() - batch.snapshot.len()));
+            return Some(Flow::Resume(context.request.len() - batch.unfinished.snapshot.len()));
         }
     }
 }
 
 /// Serves EXISTS; `None` in a cluster.
 pub(super) fn count_existing(context: &mut Context<'_>) -> Option<Flow> {
-    let found = match context.batch.long_command.outcome.take() {
+    let found = match context.batch.unfinished.long_command.outcome.take() {
         Some(LongOutcome::Count(found)) => found,
         _ if context.resume_at > 0 => return None,
         _ if let Some(flow) = begin_if_long(context, Access::Count) => return Some(flow),
@@ -58,7 +58,7 @@ pub(super) fn count_existing(context: &mut Context<'_>) -> Option<Flow> {
 fn begin_if_long(context: &mut Context<'_>, access: Access) -> Option<Flow> {
     let is_long = context.request.len() > LONG_COMMAND_KEYS && context.server.replica.topology.is_single_node();
     (is_long && !context.batch.has_pending()).then(|| {
-        context.batch.long_command.begin(access, context.request);
+        context.batch.unfinished.long_command.begin(access, context.request);
         Flow::Resume(1)
     })
 }

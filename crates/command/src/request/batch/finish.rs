@@ -20,7 +20,7 @@ const SHORT_REPLY_BYTES: usize = 8;
 const REPLIES_KEPT: usize = 64;
 
 impl RequestBatch {
-    /// Makes the only reply, after [`RequestBatch::take_single`].
+    /// Makes the only reply, of a batch whose plan is one operation.
     ///
     /// # Panics
     /// If no reply is pending.
@@ -31,10 +31,23 @@ impl RequestBatch {
         }
         let totals = ReadTotals::of(outcomes);
         self.timer.add_lookups(totals.reads, totals.found);
-        self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
+        self.room.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
         let pending = self.replies.pop().expect("a reply is wanted");
-        render(&pending, outcomes, &mut self.multi_key, &mut self.out, &mut self.large, &mut self.quorum_error);
+        render(
+            &pending,
+            outcomes,
+            &mut self.unfinished.multi_key,
+            &mut self.out,
+            &mut self.large,
+            &mut self.quorum_error,
+        );
         count_error(&mut self.timer, pending.command, &self.out);
+    }
+
+    /// Lets the size of what these operations have read decide how many reads the next batch may have.
+    pub(crate) fn note_reads(&mut self, outcomes: &[Outcome]) {
+        let totals = ReadTotals::of(outcomes);
+        self.room.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
     }
 
     /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
@@ -51,10 +64,10 @@ impl RequestBatch {
             return;
         }
         let query_sizes = self.query_replies.iter().map(|(reply, _)| reply.bytes.len());
-        self.expected_replies.finish(updated.iter().map(|result| result.bytes().len()).chain(query_sizes));
-        if self.large_replies > 0 {
+        self.room.expected_replies.finish(updated.iter().map(|result| result.bytes().len()).chain(query_sizes));
+        if self.room.large_replies > 0 {
             let bytes = updated.iter().map(|result| result.bytes().len()).sum();
-            self.read_window.adapt(std::mem::take(&mut self.large_replies), bytes, OPERATIONS_MAX);
+            self.room.read_window.adapt(std::mem::take(&mut self.room.large_replies), bytes, OPERATIONS_MAX);
         }
         let totals = ReadTotals::of(&outcomes);
         self.timer.add_lookups(totals.reads, totals.found);
@@ -71,7 +84,7 @@ impl RequestBatch {
             writer.copy_until(pending.at);
             // Fast path for a successful write of one key, which is by far the most frequent case.
             if let (ReplyKind::Stored, 1, None, [Outcome::Written(_), rest @ ..]) =
-                (pending.kind, pending.operations, &self.multi_key.failure, outcomes)
+                (pending.kind, pending.operations, &self.unfinished.multi_key.failure, outcomes)
             {
                 outcomes = rest;
                 reply::ok(&mut writer.out);
@@ -101,17 +114,17 @@ impl RequestBatch {
                 continue;
             }
             if pending.kind == ReplyKind::Published {
-                let count = self.receiver_counts.pop_front().expect("the receivers were counted");
+                let count = self.messages.receiver_counts.pop_front().expect("the receivers were counted");
                 reply::integer(&mut writer.out, count.cast_signed());
                 continue;
             }
-            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_update(result));
+            updated.by_ref().take(pending.updates).for_each(|result| self.unfinished.multi_key.add_update(result));
             let ReplyKind::Group { end, members } = pending.kind else {
                 let ReplyWriter { out, large, quorum_error, .. } = &mut writer;
                 render(
                     &pending,
                     take_outcomes(&mut outcomes, pending.operations),
-                    &mut self.multi_key,
+                    &mut self.unfinished.multi_key,
                     out,
                     large,
                     quorum_error,
@@ -133,7 +146,7 @@ impl RequestBatch {
                 render(
                     &member,
                     take_outcomes(&mut results, member.operations),
-                    &mut self.multi_key,
+                    &mut self.unfinished.multi_key,
                     out,
                     large,
                     quorum_error,

@@ -1,11 +1,15 @@
 //! A batch: requests of one client that arrived together and are dispatched before anything is awaited.
 //!
-//! Replies keep the order of the requests, although all remote work of the batch runs concurrently. Replies that are
-//! known during dispatch are written to [`RequestBatch::out`]. For every other reply, a [`PendingReply`] holds its
-//! position and the number of operations whose outcomes it is made from. When all operations have completed,
-//! [`RequestBatch::finish`] puts the replies together.
+//! A batch goes through four steps:
+//!
+//! 1. [`RequestBatch::begin`] looks up what holds for all its commands (`conditions.rs`).
+//! 2. Each command is dispatched. It writes its reply to [`RequestBatch::out`], or queues work in the order that `order.rs`
+//!    allows. A [`PendingReply`] then holds the position of its reply, and says which outcomes that is made from.
+//! 3. [`RequestBatch::take_plan`] turns the work into a plan (`plan.rs`), which the session runs.
+//! 4. [`RequestBatch::finish`] puts the replies together, in the order of the requests (`finish.rs`).
 
 mod acks;
+pub(crate) mod conditions;
 pub(crate) mod expected_replies;
 mod finish;
 pub(crate) mod joined;
@@ -14,11 +18,11 @@ pub(crate) mod long_command;
 pub(crate) mod messages;
 mod multi_key;
 mod order;
+pub(crate) mod plan;
 mod postponed;
 mod queries;
 pub(crate) mod quorum_errors;
 pub(crate) mod read_window;
-pub(crate) mod read_your_writes;
 pub(crate) mod recent_updates;
 mod replies;
 pub(crate) mod reply_writer;
@@ -34,31 +38,34 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
 use ringkv_base::value::Value;
 use ringkv_cluster::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcomes, PendingPublish, Update, WrittenSlots,
+    ConsistentHashingKvStore, Operation, OperationKind, PendingPublish, Update, WrittenSlots,
 };
 use ringkv_cluster::handler::StreamedReplies;
-use ringkv_cluster::node::membership::Hold;
 use ringkv_peer::UpdateResult;
 use ringkv_store::StoredRecord;
 use smallvec::SmallVec;
 
 use crate::request::cold_values::ColdWait;
 
+use conditions::Conditions;
+use expected_replies::ExpectedReplies;
 use joined::{Joined, JoinedCommand};
 use large_values::{LargeValue, PieceSource};
-use messages::QueuedMessage;
+use messages::{Messages, QueuedMessage};
+use plan::Work;
 use quorum_errors::{EncodedReply, FirstQuorumError};
 use read_window::ReadWindow;
-use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
 use reply_writer::{push_encoded, push_large};
 
 use crate::admin::client::own_writes::OwnWrites;
+use crate::admin::client::state::SessionState;
 use crate::admin::metrics::BatchTimer;
 use crate::catalog::spec::CommandId;
+use crate::server::Server;
 
 use multi_key::MultiKeyResult;
-use replies::{PendingReply, ReadTotals};
+use replies::PendingReply;
 use tentative::Tentative;
 
 pub(crate) use multi_key::PartialReply;
@@ -73,105 +80,78 @@ const SHARED_OPERATIONS_MIN: usize = 64;
 /// Bytes of replies after which a batch ends, so that they are sent before more are made.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// What orders the updates of a batch with its other commands.
-#[derive(Debug, Default, Clone, Copy)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub struct UpdateOrder {
-    /// Whether they have to wait until the operations have ended.
-    pub waits: bool,
-    /// Whether the pipeline goes on behind a command that has to wait for one of them.
-    pub(crate) goes_on: bool,
-    /// Whether one of them may use any key.
-    pub is_open: bool,
-    /// Whether one of them is a blocking command, so that it and all later commands may be taken back.
-    pub is_tentative: bool,
-}
-
-/// The requests of one batch: their operations, and the replies as far as they are known.
+/// The requests of one batch: what is left to do for them, and their replies as far as they are known.
+///
+/// A connection uses one such value for all its batches, so some fields outlast a batch.
 #[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct RequestBatch {
-    /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
-    pub checks_writes: bool,
-    /// Whether the plain writes of some slots had to be updates when the batch began.
-    pub has_contended_slots: bool,
-    /// Whether its connection is strict. Then each command has to follow all before it, except within a run. So its operations
-    /// are reads, or a run of plain writes, and its updates come after them.
-    pub is_strict: bool,
-    /// Whether `ordered_pipelines` was set when the batch began, so that a strict connection has no runs.
-    pub is_ordered: bool,
-    /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
-    pub(crate) is_within_exec: bool,
-    /// Set once a tracking client has sent a write or a script.
-    pub(crate) own_writes: Option<Box<OwnWrites>>,
-    /// Replies that are known during dispatch; after [`Self::finish`], all replies.
+    /// What holds for all commands of the batch.
+    pub conditions: Conditions,
+    /// The reads, writes and updates that dispatch has queued, until [`Self::take_plan`] takes them.
+    pub(crate) work: Work,
+    /// The messages that the batch publishes.
+    pub(crate) messages: Messages,
+    /// The commands at the end of the batch that share their requests to other nodes.
+    pub(crate) joined: Option<Box<Joined>>,
+    /// The blocking commands of the batch, which may be taken back. It is set from the connection's first one on.
+    tentative: Option<Box<Tentative>>,
+    /// What limits the number of commands in the batch.
+    pub(crate) room: Room,
+    /// What a command that takes several batches has left for the next one.
+    pub unfinished: Unfinished,
+
+    /// The replies that are known during dispatch; after [`Self::finish`], all replies.
     pub out: Vec<u8>,
-    /// The replies to a peer's notices, which may wait for a later batch.
-    pub acks: acks::Acks,
-    /// Large values that belong between the bytes of `out`, in order, and their total size.
+    /// The replies that are not known yet, in the order of their requests.
+    replies: Vec<PendingReply>,
+    /// The replies of the queries and joined commands among the pending ones, once they are made.
+    pub(crate) query_replies: VecDeque<(EncodedReply, Option<Box<PieceSource>>)>,
+    /// The large values that belong between the bytes of `out`, in order.
     large: Vec<LargeValue>,
+    /// The total size of the large values that dispatch has added.
     large_bytes: usize,
-    /// The large replies of its transactions. Later batches use it again for as long as it stays empty.
+    /// The large replies of the batch's transactions. Later batches use it again for as long as it stays empty.
     streamed: Option<Arc<StreamedReplies>>,
     /// The first NOQUORUM or INDETERMINATE in `out`.
     quorum_error: FirstQuorumError,
+    /// The replies to a peer's notices, which may wait for a later batch.
+    pub acks: acks::Acks,
+
     /// The commands of the batch and their times, for the statistics.
     pub timer: BatchTimer,
-    replies: Vec<PendingReply>,
-    pub(crate) operations: Operations,
-    /// The part of its room that is left to other clients.
-    unused_room: usize,
-    /// Reads that are answered by writes of the same batch.
-    own_reads: ReadYourWrites,
-    /// Updates, in order.
-    updates: Vec<Update>,
-    /// What orders the updates with the other commands of the batch.
-    pub order: UpdateOrder,
-    /// How many updates may have large replies.
-    large_replies: usize,
-    pub(crate) expected_replies: expected_replies::ExpectedReplies,
-    /// The same for searches, which few connections send.
-    pub(crate) expected_searches: Option<Box<expected_replies::ExpectedReplies>>,
-    /// The slots of the keys that they name.
-    updated_slots: SmallVec<[Slot; 4]>,
-    /// The request that the next batch continues, with keys in place of names.
-    pub(crate) qualified: Option<Box<Requests>>,
-    /// Whether the request that is being dispatched has them.
-    pub(crate) is_qualified: bool,
-    /// Which requests have to wait for a change of the rules for hash tags.
-    pub hold: Option<Hold>,
-    /// Whether the batch has ended at one of them.
-    pub is_held: bool,
+    /// What the writes and scripts of a tracking client have done with their keys. It is set from the first such command on.
+    pub(crate) own_writes: Option<Box<OwnWrites>>,
     /// The connection's wait for values that have to be loaded from disk.
     pub cold: ColdWait,
-    /// Queries whose keys are among the reads, and then their replies.
-    pub(crate) queries: Vec<Update>,
-    pub(crate) query_replies: VecDeque<(EncodedReply, Option<Box<PieceSource>>)>,
-    /// The reads behind the first run of a strict batch, each with the position of its pending reply.
-    repeatable: Vec<(usize, Update)>,
-    pub(crate) joined: Option<Box<Joined>>,
-    tentative: Option<Box<Tentative>>,
-    /// How many requests had been decoded and not served when the batch began.
-    pub requests_left: usize,
-    /// Messages that wait for earlier commands.
-    pub(crate) messages: Vec<QueuedMessage>,
-    /// Messages that were sent to other nodes, whose subscribers are still to be counted.
-    pub(crate) publishes: Vec<PendingPublish>,
-    /// The numbers of subscribers that have got these messages.
-    pub(crate) receiver_counts: VecDeque<u64>,
-    /// The number of updates that belong to the pending replies so far.
-    assigned_updates: usize,
-    /// The slots of the reads and of the writes among the operations.
-    read_slots: Vec<Slot>,
-    write_slots: Vec<Slot>,
-    /// Limits the number of reads, depending on the size of earlier replies.
-    read_window: ReadWindow,
-    /// The slots that this connection has written since WAIT last found all replicas equal.
+    /// The slots that the connection has written since WAIT last found all replicas equal.
     pub(crate) written_slots: WrittenSlots,
-    /// The slots that this connection has updated recently.
+    /// The slots that the connection has updated recently.
     pub recent_updates: RecentUpdates,
-    /// The result of a command with many keys, kept across its batches. It changes only while replies are put together,
-    /// in order.
+}
+
+/// What limits the number of commands in a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Room {
+    /// How many of [`OPERATIONS_MAX`] operations the batch must leave unused, such as the share of throttled clients.
+    unused: usize,
+    /// How many reads a batch may have, given the size of earlier replies.
+    read_window: ReadWindow,
+    /// How many updates of the batch may have large replies. They count as reads.
+    large_replies: usize,
+    /// The memory that the replies of the batch's updates and queries are expected to take.
+    pub(crate) expected_replies: ExpectedReplies,
+    /// The memory that the replies of its searches are expected to take. It is set from the connection's first search on.
+    pub(crate) expected_searches: Option<Box<ExpectedReplies>>,
+}
+
+/// What a command of many keys carries from one batch to the next.
+#[derive(Debug, Default)]
+pub struct Unfinished {
+    /// The request that the next batch continues, with keys in place of names.
+    pub(crate) qualified: Option<Box<Requests>>,
+    /// Whether the request that is being dispatched has keys in place of names.
+    pub(crate) is_qualified: bool,
+    /// The count or the failure so far. It changes only while replies are put together, in order.
     multi_key: MultiKeyResult,
     /// The records of an MGET on a single node that are still to be replied with.
     pub(crate) snapshot: std::vec::IntoIter<Option<StoredRecord>>,
@@ -180,37 +160,38 @@ pub struct RequestBatch {
 }
 
 impl RequestBatch {
+    /// Prepares the dispatch of the next batch.
+    #[inline]
+    pub fn begin(&mut self, server: &Server, state: &mut SessionState, now: UnixMs) {
+        let topology = &server.replica.topology;
+        if topology.has_changed() {
+            state.follow_quorum(topology.quorum);
+        }
+        self.conditions.look_up(server, state, now);
+        self.acks.begin_batch(&mut self.out);
+        self.cold.begin_batch(server);
+        self.share_with(server.coordinator.throttle.waiting());
+    }
+
     /// Queues a read of `key`. Its outcome belongs to the next pending reply. If it `is_brief`, the summary of a long
     /// string is enough.
     pub(crate) fn push_read(&mut self, slot: Slot, key: Bytes, is_brief: bool) {
         let kind = if is_brief { OperationKind::ReadBrief } else { OperationKind::Read };
-        self.read_slots.push(slot);
-        self.operations.push(Operation { slot, key, kind });
-    }
-
-    /// Answers a read of `key` from a write of the same batch, if there is one. The outcome belongs to the next pending
-    /// reply.
-    #[inline]
-    pub(crate) fn try_read_own(&mut self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
-        !self.write_slots.is_empty() && self.read_own_write(slot, key, now)
-    }
-
-    #[inline(never)]
-    fn read_own_write(&mut self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
-        self.write_slots.contains(&slot) && self.own_reads.try_add(&self.operations, key, now)
+        self.work.read_slots.push(slot);
+        self.work.operations.push(Operation { slot, key, kind });
     }
 
     /// Queues a write of `key`. Its outcome belongs to the next pending reply.
     #[inline(always)]
     #[allow(clippy::inline_always, reason = "an operation is made where it stays, and not moved there")]
     pub(crate) fn push_write(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>, expires_at: Option<UnixMs>) {
-        self.write_slots.push(slot);
-        self.operations.push(Operation { slot, key, kind: OperationKind::Write { value, expires_at } });
+        self.work.write_slots.push(slot);
+        self.work.operations.push(Operation { slot, key, kind: OperationKind::Write { value, expires_at } });
     }
 
     /// The updates that are queued.
     pub(crate) fn updates(&self) -> &[Update] {
-        &self.updates
+        &self.work.updates
     }
 
     /// Queues an update and adds its reply.
@@ -223,59 +204,47 @@ impl RequestBatch {
     /// Queues an update. Its reply belongs to the next pending reply.
     pub(crate) fn push_update(&mut self, mut update: Update) {
         if let Some(own_writes) = &mut self.own_writes {
-            own_writes.add_update(self.updates.len(), &mut update);
+            own_writes.add_update(self.work.updates.len(), &mut update);
         }
         match &update.keys[..] {
-            [] | [_] => self.updated_slots.push(update.slot),
-            _ => self.updated_slots.extend(update.slots()),
+            [] | [_] => self.work.updated_slots.push(update.slot),
+            _ => self.work.updated_slots.extend(update.slots()),
         }
-        self.order.is_open |= update.is_open();
-        self.updates.push(update);
+        self.work.has_open_update |= update.is_open();
+        self.work.updates.push(update);
     }
 
     /// Whether everything that the connection has written before has been sent, so that a message may follow.
     pub(crate) fn may_publish(&self) -> bool {
-        self.write_slots.is_empty()
-            && (!self.is_strict || self.read_slots.is_empty())
-            && self.updates.is_empty()
-            && self.publishes.len() < OPERATIONS_MAX
+        !self.has_changes()
+            && (!self.conditions.reads_strictly || self.work.read_slots.is_empty())
+            && self.messages.sent.len() < OPERATIONS_MAX
     }
 
     /// Queues a message behind the commands so far. If it has a `place`, it is part of the last update.
     pub(crate) fn queue_message(&mut self, is_sharded: bool, [channel, payload]: [Bytes; 2], place: Option<usize>) {
-        let position = self.updates.len() - usize::from(place.is_some());
-        let follows_writes = self.has_writes();
-        self.messages.push(QueuedMessage { is_sharded, channel, payload, position, place, follows_writes });
+        let position = self.work.updates.len() - usize::from(place.is_some());
+        let follows_writes = !self.work.write_slots.is_empty();
+        self.messages.queued.push(QueuedMessage { is_sharded, channel, payload, position, place, follows_writes });
     }
 
     /// Whether it has room for another such message.
     pub(crate) fn has_room_for_message(&self) -> bool {
-        self.messages.len() + self.publishes.len() < OPERATIONS_MAX
-    }
-
-    /// Whether any message is queued.
-    #[inline]
-    pub fn has_messages(&self) -> bool {
-        !self.messages.is_empty()
+        self.messages.queued.len() + self.messages.sent.len() < OPERATIONS_MAX
     }
 
     /// Adds the reply to a message that was sent to other nodes.
     pub(crate) fn push_publish(&mut self, pending: PendingPublish, protocol: Protocol) {
-        self.publishes.push(pending);
+        self.messages.sent.push(pending);
         self.push_reply(0, ReplyKind::Published, protocol);
     }
 
     /// Waits until other nodes have counted the subscribers that got the messages of this batch.
-    pub async fn count_receivers(&mut self, coordinator: &ConsistentHashingKvStore) {
-        for pending in std::mem::take(&mut self.publishes) {
+    pub(crate) async fn count_receivers(&mut self, coordinator: &ConsistentHashingKvStore) {
+        for pending in std::mem::take(&mut self.messages.sent) {
             let count = coordinator.count_receivers(pending).await;
-            self.receiver_counts.push_back(count);
+            self.messages.receiver_counts.push_back(count);
         }
-    }
-
-    /// Whether [`Self::count_receivers`] has anything to wait for.
-    pub fn has_publishes(&self) -> bool {
-        !self.publishes.is_empty()
     }
 
     /// Replies with a string that is too large to be copied.
@@ -333,13 +302,13 @@ impl RequestBatch {
         self.push_counted_reply(operations, 0, kind, protocol);
     }
 
-    /// As [`RequestBatch::push_reply`], for a reply that counts keys, `counted` of them already. This count must not be
-    /// added to [`RequestBatch::multi_key`] yet, because the replies before this one are not made yet.
+    /// Adds a pending reply that counts keys, `counted` of them already. This count must not be
+    /// added to [`Unfinished::multi_key`] yet, because the replies before this one are not made yet.
     #[inline]
     pub(crate) fn push_counted_reply(&mut self, operations: usize, counted: i64, kind: ReplyKind, protocol: Protocol) {
         let command = self.timer.current().id;
-        let updates = self.updates.len() - self.assigned_updates;
-        self.assigned_updates = self.updates.len();
+        let updates = self.work.updates.len() - self.work.assigned_updates;
+        self.work.assigned_updates = self.work.updates.len();
         self.replies.push(PendingReply { command, at: self.out.len(), operations, updates, counted, kind, protocol });
     }
 
@@ -358,24 +327,27 @@ impl RequestBatch {
 
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.
     pub(crate) fn has_room_for_large_reply(&mut self) -> bool {
-        self.large_replies += 1;
-        self.large_replies < self.read_window.reads_max()
+        self.room.large_replies += 1;
+        self.room.large_replies < self.room.read_window.reads_max()
     }
 
     /// Whether the batch has no replies and no operations yet.
     pub(crate) fn is_empty(&self) -> bool {
-        self.out.is_empty() && self.replies.is_empty() && self.operations.is_empty() && self.updates.is_empty()
+        self.out.is_empty()
+            && self.replies.is_empty()
+            && self.work.operations.is_empty()
+            && self.work.updates.is_empty()
     }
 
     /// How many more operations fit into this batch.
     pub(crate) fn room(&self) -> usize {
-        OPERATIONS_MAX.saturating_sub(self.operations.len() + self.own_reads.len() + self.updates.len())
+        OPERATIONS_MAX.saturating_sub(self.work.operations.len() + self.work.updates.len())
     }
 
     /// Shortens the batch if so many clients are throttled, so that each gets its turn soon.
     #[inline]
-    pub fn share_with(&mut self, clients: usize) {
-        self.unused_room = match clients {
+    fn share_with(&mut self, clients: usize) {
+        self.room.unused = match clients {
             0 => 0,
             _ => OPERATIONS_MAX - SHARED_OPERATIONS_MIN.max(OPERATIONS_MAX / clients),
         };
@@ -389,7 +361,7 @@ impl RequestBatch {
 
     /// Makes the batch full, except for commands with the name of this one.
     pub(crate) fn take_only_more_of(&mut self, request: &Request<'_>) -> &mut Joined {
-        self.unused_room = OPERATIONS_MAX;
+        self.room.unused = OPERATIONS_MAX;
         let joined = self.joined.get_or_insert_default();
         joined.name = request.bytes(0);
         joined.arguments += request.len();
@@ -401,7 +373,7 @@ impl RequestBatch {
     pub fn may_join(&self, request: &Request<'_>) -> bool {
         self.joined.as_ref().is_some_and(|joined| {
             joined.arguments < OPERATIONS_MAX
-                && self.read_slots.len() < self.read_window.reads_max()
+                && self.work.read_slots.len() < self.room.read_window.reads_max()
                 && self.out.len() < REPLY_BYTES_MAX
                 && joined.is_continued_by(request)
         })
@@ -415,23 +387,23 @@ impl RequestBatch {
 
     /// Whether the batch should end before the next command.
     pub fn is_full(&self) -> bool {
-        self.room() <= self.unused_room
-            || self.read_slots.len() >= self.read_window.reads_max()
-            || self.out.len() + self.large_bytes + self.own_reads.value_bytes() >= REPLY_BYTES_MAX
+        self.room() <= self.room.unused
+            || self.work.read_slots.len() >= self.room.read_window.reads_max()
+            || self.out.len() + self.large_bytes >= REPLY_BYTES_MAX
     }
 
     /// Whether operations have to be started or pending replies made.
     #[inline]
     pub fn has_pending(&self) -> bool {
-        !self.replies.is_empty() || !self.operations.is_empty() || self.long_command.is_due()
+        !self.replies.is_empty() || !self.work.operations.is_empty() || self.unfinished.long_command.is_due()
     }
 
     /// The command and the key by which the batch is shown while it waits: those of its first update, or else of its first operation.
     #[inline]
     pub fn awaited(&self) -> (CommandId, Option<&[u8]>) {
-        let (reply, key) = match self.updates.first() {
+        let (reply, key) = match self.work.updates.first() {
             Some(update) => (self.replies.iter().find(|reply| reply.updates > 0), update.keys.first()),
-            None => (self.replies.first(), self.operations.first().map(|operation| &operation.key)),
+            None => (self.replies.first(), self.work.operations.first().map(|operation| &operation.key)),
         };
         (reply.map_or(self.timer.current().id, |reply| reply.command), key.map(|key| &key[..]))
     }
@@ -439,47 +411,12 @@ impl RequestBatch {
     /// The quorum for the operations of this batch, given the client's `own` one. It is larger if a read has to see a
     /// recent update of the same connection.
     #[inline]
-    pub fn quorum(&self, own: Quorum, configured: Quorum, now: UnixMs) -> Quorum {
-        if self.recent_updates.may_concern(&self.read_slots, now) { own.after_updates(configured) } else { own }
+    pub(crate) fn quorum(&self, own: Quorum, configured: Quorum, now: UnixMs) -> Quorum {
+        if self.recent_updates.may_concern(&self.work.read_slots, now) { own.after_updates(configured) } else { own }
     }
 
-    /// Takes the operation of a batch that consists of one operation and its reply, as those of a client without
-    /// pipelining do. Then there is nothing to put together, and [`RequestBatch::finish_single`] makes the reply.
-    pub fn take_single(&mut self) -> Option<Operation> {
-        let is_single = self.operations.len() == 1
-            && self.replies.len() == 1
-            && self.updates.is_empty()
-            && self.queries.is_empty()
-            && self.own_reads.is_unused()
-            && self.out.is_empty()
-            && self.large.is_empty();
-        if !is_single {
-            return None;
-        }
-        self.read_slots.clear();
-        self.write_slots.drain(..).for_each(|slot| self.written_slots.insert(slot));
-        self.order.goes_on = false;
-        self.operations.pop()
-    }
-
-    /// Takes the operations that have to be started.
-    pub fn take_operations(&mut self) -> Operations {
-        self.own_reads.complete(&self.operations);
-        self.read_slots.clear();
-        self.write_slots.drain(..).for_each(|slot| self.written_slots.insert(slot));
-        let empty = Operations::with_capacity(self.operations.len());
-        std::mem::replace(&mut self.operations, empty)
-    }
-
-    /// Takes the updates that have to be started, and the slots of their keys.
-    pub fn take_updates(&mut self) -> (Vec<Update>, SmallVec<[Slot; 4]>) {
-        (self.assigned_updates, self.order) = (0, UpdateOrder::default());
-        let empty = Vec::with_capacity(self.updates.len());
-        (std::mem::replace(&mut self.updates, empty), std::mem::take(&mut self.updated_slots))
-    }
-
-    /// As [`Self::record_updates`], for updates that have named these slots and ended with these results.
-    pub fn record_results(
+    /// Calls [`Self::record_updates`] with the `slots` that updates have named, and those that their results say they have changed.
+    pub(crate) fn record_results(
         &mut self,
         coordinator: &ConsistentHashingKvStore,
         mut slots: SmallVec<[Slot; 4]>,
@@ -505,20 +442,6 @@ impl RequestBatch {
             coordinator.replica.wall.now(),
             coordinator.replica.config.request_timeout(),
         );
-    }
-
-    /// The reads that replicas have to answer after all, because the write that should have answered them failed.
-    /// `outcomes` are those of the operations.
-    pub fn reads_to_retry(&self, outcomes: &Outcomes) -> Operations {
-        self.own_reads.reads_to_retry(outcomes, self.read_window.reads_max())
-    }
-
-    /// Adds the outcomes of the reads that writes have answered to those of the operations, and adapts the read window.
-    /// `retried` are the outcomes of [`RequestBatch::reads_to_retry`].
-    pub fn merge_own_reads(&mut self, outcomes: Outcomes, retried: Outcomes) -> Outcomes {
-        let totals = ReadTotals::of(&outcomes);
-        self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
-        self.own_reads.merge(outcomes, retried)
     }
 }
 

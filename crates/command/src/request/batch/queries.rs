@@ -22,17 +22,17 @@ impl RequestBatch {
             self.push_read(slot, key.clone(), is_brief);
         }
         self.push_reply(slots.len(), ReplyKind::Query, query.protocol);
-        self.queries.push(query);
+        self.work.queries.push(query);
     }
 
     /// Whether [`Self::answer_queries`] has anything to do.
-    pub fn has_queries(&self) -> bool {
-        !self.queries.is_empty()
+    pub(crate) fn has_queries(&self) -> bool {
+        !self.work.queries.is_empty()
     }
 
     /// Makes the replies of the queries, from the `outcomes` of all operations. If the batch `only_reads`, those that do not fit into
     /// memory are postponed, and the position of the first read of such a query is returned.
-    pub async fn answer_queries(
+    pub(crate) async fn answer_queries(
         &mut self,
         server: &Server,
         quorum: Quorum,
@@ -40,7 +40,7 @@ impl RequestBatch {
         only_reads: bool,
     ) -> Option<usize> {
         let mut rest = outcomes;
-        let queries = std::mem::take(&mut self.queries);
+        let queries = std::mem::take(&mut self.work.queries);
         let read = self.replies.iter().filter_map(|reply| {
             let own = take_outcomes(&mut rest, reply.operations);
             (reply.kind == ReplyKind::Query).then_some(own)
@@ -48,7 +48,7 @@ impl RequestBatch {
         let mut queries: Vec<_> = queries.into_iter().zip(read).collect();
         let mut streamed = Vec::new();
         let results = server.updates.answer_streaming(quorum, &mut queries, Some(&mut streamed)).await;
-        let may_postpone = only_reads && results.len() > 1 && !self.has_messages() && !self.has_joined();
+        let may_postpone = only_reads && results.len() > 1 && self.messages.queued.is_empty() && !self.has_joined();
         let refused: Vec<bool> = match may_postpone && results.iter().any(lacks_room) {
             true => results.iter().map(lacks_room).collect(),
             false => Vec::new(),
@@ -88,7 +88,7 @@ impl RequestBatch {
 
     pub(crate) fn add_query_replies(&mut self, results: Vec<UpdateResult>) {
         let bytes = results.iter().map(|result| result.bytes().len()).sum();
-        self.read_window.adapt(results.len(), bytes, OPERATIONS_MAX);
+        self.room.read_window.adapt(results.len(), bytes, OPERATIONS_MAX);
         self.add_whole_replies(results.into_iter().map(EncodedReply::from));
     }
 
@@ -99,17 +99,17 @@ impl RequestBatch {
 
     /// Keeps the command of the next pending reply, which reads, in case it has to be repeated.
     pub(crate) fn push_repeatable(&mut self, command: Update) {
-        self.repeatable.push((self.replies.len(), command));
+        self.work.repeatable.push((self.replies.len(), command));
     }
 
     pub(crate) fn has_repeatable(&self) -> bool {
-        !self.repeatable.is_empty()
+        !self.work.repeatable.is_empty()
     }
 
     /// Takes the commands that have to be repeated if the key of the read at this position is the first that has `changed`.
     /// Their replies are those of queries from now on, which the caller adds.
     pub(crate) fn take_repeated(&mut self, changed: Option<usize>) -> Vec<Update> {
-        let repeatable = std::mem::take(&mut self.repeatable);
+        let repeatable = std::mem::take(&mut self.work.repeatable);
         let Some(changed) = changed else { return Vec::new() };
         let mut reads = 0;
         let is_before = |reply: &&PendingReply| {

@@ -22,9 +22,9 @@ pub(crate) enum ReplyKind {
     Read(ReadQuery),
     /// The strings that its reads have found, as an array.
     Strings,
-    /// The number of reads that found a live record, plus the count in `RequestBatch::multi_key`.
+    /// The number of reads that found a live record, plus the count in `Unfinished::multi_key`.
     Existing,
-    /// The number of deleted live records, by writes and by updates, plus the count in `RequestBatch::multi_key`.
+    /// The number of deleted live records, by writes and by updates, plus the count in `Unfinished::multi_key`.
     Deleted,
     /// `OK` if all writes succeeded.
     Stored,
@@ -34,7 +34,7 @@ pub(crate) enum ReplyKind {
     Query,
     /// How many subscribers have got a message.
     Published,
-    /// Part of a command with many keys: adds its count or failure to `RequestBatch::multi_key` and makes no reply
+    /// Part of a command with many keys: adds its count or failure to `Unfinished::multi_key` and makes no reply
     /// yet.
     Partial(PartialReply),
     /// The next `members` pending replies belong to one command: if an operation of any of them failed, the error

@@ -1,7 +1,7 @@
 //! The commands of a batch from its first blocking one on. They are *tentative*: if a blocking command has to wait, it is
 //! taken back with all behind it, and the session dispatches them again. `blocking/pipelined.rs` says which commands these may be.
 
-use super::{OPERATIONS_MAX, REPLY_BYTES_MAX, RequestBatch, UpdateOrder};
+use super::{OPERATIONS_MAX, REPLY_BYTES_MAX, RequestBatch};
 use crate::admin::metrics::CountedCommands;
 
 /// By this factor a batch may have fewer tentative updates after one that was taken back, and more after one that was not.
@@ -37,14 +37,20 @@ struct Checkpoint {
 }
 
 /// What has become of the tentative commands of a batch.
-pub struct TentativeEnd {
+pub(crate) struct TentativeEnd {
     /// How many commands of the batch stand.
-    pub served: usize,
+    pub(crate) served: usize,
     /// The position of the first request that was taken back.
-    pub taken_back: Option<usize>,
+    pub(crate) taken_back: Option<usize>,
 }
 
 impl RequestBatch {
+    /// Whether the batch has a blocking command, so that this and all later commands may be taken back.
+    #[inline]
+    pub fn is_tentative(&self) -> bool {
+        self.tentative.as_ref().is_some_and(|tentative| !tentative.checkpoints.is_empty())
+    }
+
     /// Whether the blocking command that is being dispatched was taken back from the batch before.
     pub(crate) fn take_was_taken_back(&mut self) -> bool {
         self.tentative.as_mut().is_some_and(|tentative| std::mem::take(&mut tentative.was_taken_back))
@@ -62,14 +68,14 @@ impl RequestBatch {
                 was_taken_back: false,
             })
         });
-        if !self.order.is_tentative {
-            tentative.unused_room = std::mem::replace(&mut self.unused_room, OPERATIONS_MAX);
+        if tentative.checkpoints.is_empty() {
+            tentative.unused_room = std::mem::replace(&mut self.room.unused, OPERATIONS_MAX);
         }
-        self.order = UpdateOrder { waits: true, goes_on: true, is_open: true, is_tentative: true };
+        self.work.has_open_update = true;
         tentative.checkpoints.push(Checkpoint {
             position: 0,
             served: 0,
-            updates: self.updates.len(),
+            updates: self.work.updates.len(),
             replies: self.replies.len(),
             reply_bytes: self.out.len(),
             counted: self.timer.counted_before_last(),
@@ -91,7 +97,10 @@ impl RequestBatch {
     /// Whether it has tentative commands, and room for one more.
     pub(crate) fn has_room_for_tentative(&self) -> bool {
         self.tentative.as_ref().is_some_and(|tentative| {
-            tentative.checkpoints.first().is_some_and(|first| self.updates.len() - first.updates < tentative.window)
+            tentative
+                .checkpoints
+                .first()
+                .is_some_and(|first| self.work.updates.len() - first.updates < tentative.window)
                 && self.room() > tentative.unused_room
                 && self.out.len() < REPLY_BYTES_MAX
         })
@@ -103,10 +112,7 @@ impl RequestBatch {
     }
 
     /// Keeps the commands of the first so many updates, which were carried out, and takes back the others.
-    ///
-    /// # Panics
-    /// If the batch has no tentative commands.
-    pub fn end_tentative(&mut self, done: usize) -> TentativeEnd {
+    pub(crate) fn end_tentative(&mut self, done: usize) -> TentativeEnd {
         let tentative = self.tentative.as_mut().expect("the batch has had a blocking command");
         let checkpoints = std::mem::take(&mut tentative.checkpoints);
         let first = checkpoints[0].updates;
@@ -119,9 +125,9 @@ impl RequestBatch {
         self.truncate(stop.reply_bytes);
         self.quorum_error.0.take_if(|at| *at >= stop.reply_bytes);
         self.replies.truncate(stop.replies);
-        self.messages.retain(|message| message.position <= done);
+        self.messages.queued.retain(|message| message.position <= done);
         self.timer.keep_only(stop.counted);
-        self.qualified = None;
+        self.unfinished.qualified = None;
         TentativeEnd { served: stop.served, taken_back: Some(stop.position) }
     }
 }

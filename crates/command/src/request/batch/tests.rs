@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use ringkv_base::codec::reply;
 use ringkv_base::version::Version;
-use ringkv_cluster::coordinator::{Outcome, QuorumError, ReplacedRecord};
+use ringkv_cluster::coordinator::{Outcome, Outcomes, QuorumError, ReplacedRecord};
 use ringkv_peer::{ReadRecord, Reason};
 use ringkv_store::LARGE_BYTES;
 use smallvec::smallvec;
 
 use super::*;
 use crate::data::key::read_query::ReadQuery;
+
+const QUORUM: Quorum = Quorum { replicas: 3, write: 2, read: 2 };
 
 fn large(byte: u8) -> Bytes {
     vec![byte; LARGE_BYTES].into()
@@ -103,14 +105,14 @@ fn deletions_by_updates_are_added_up_over_batches_and_fail_together() {
     delete(&mut batch, 3, ReplyKind::Deleted);
     delete(&mut batch, 3, ReplyKind::Deleted);
     delete(&mut batch, 2, ReplyKind::Partial(PartialReply::Deleted));
-    assert_eq!(batch.take_updates().0.len(), 8);
+    assert_eq!(batch.take_stages(QUORUM).updates.len(), 8);
     let (one, none, lost) = (":1\r\n", ":0\r\n", "NOQUORUM lost");
     batch.finish(Outcomes::new(), replies(&[one, none, one, one, lost, "INDETERMINATE", one, one]));
     assert_eq!(String::from_utf8_lossy(&batch.out), ":2\r\n-NOQUORUM lost\r\n");
 
     batch.out.clear();
     delete(&mut batch, 1, ReplyKind::Deleted);
-    assert_eq!(batch.take_updates().0.len(), 1);
+    assert_eq!(batch.take_stages(QUORUM).updates.len(), 1);
     batch.finish(Outcomes::new(), replies(&[one]));
     assert_eq!(String::from_utf8_lossy(&batch.out), ":3\r\n", "with what the first part came to");
 }
@@ -156,19 +158,15 @@ fn a_read_after_an_update_of_its_slot_has_a_larger_quorum() {
     assert_eq!(reads(&batch, 5000), 1);
     batch.recent_updates.add([Slot::FIRST], UnixMs(5000), Duration::from_secs(1));
     assert_eq!((reads(&batch, 5999), reads(&batch, 6000)), (2, 1));
-    batch.take_operations();
+    batch.take_stages(QUORUM);
     queue_set(&mut batch, ReplyKind::Stored);
     assert_eq!(reads(&batch, 5000), 1, "a write is none");
 }
 
 #[test]
 fn an_operation_among_other_replies_is_not_answered_directly() {
-    let others: [fn(&mut RequestBatch); 4] = [
-        |batch| reply::simple(&mut batch.out, "PONG"),
-        |batch| batch.push_large_value(large(b'a').into()),
-        queue_get,
-        |batch| assert!(batch.try_read_own(Slot::FIRST, b"k", UnixMs(1))),
-    ];
+    let others: [fn(&mut RequestBatch); 3] =
+        [|batch| reply::simple(&mut batch.out, "PONG"), |batch| batch.push_large_value(large(b'a').into()), queue_get];
     for other in others {
         let mut batch = RequestBatch::default();
         queue_set(&mut batch, ReplyKind::Stored);
@@ -229,118 +227,8 @@ fn large_values_count_toward_a_full_batch() {
     assert!(!batch.is_full());
 }
 
-/// Queues a GET of `key`. Returns whether a write of the same batch answers it.
-fn queue_get_of(batch: &mut RequestBatch, key: &'static [u8]) -> bool {
-    let is_answered = batch.try_read_own(Slot::FIRST, key, UnixMs(1000));
-    if !is_answered {
-        batch.push_read(Slot::FIRST, Bytes::from_static(key), false);
-    }
-    batch.push_reply(1, ReplyKind::Read(ReadQuery::Value), Protocol::Resp2);
-    is_answered
-}
-
-fn set(batch: &mut RequestBatch, key: &'static [u8], value: &'static [u8], expires_at: Option<UnixMs>) {
-    batch.push_write(Slot::FIRST, Bytes::from_static(key), Some(Bytes::from_static(value)), expires_at);
-    batch.push_reply(1, ReplyKind::Stored, Protocol::Resp2);
-}
-
-/// The replies for these outcomes of the operations and of the retried reads, and how many reads had to be retried.
-fn replies(batch: &mut RequestBatch, outcomes: Outcomes, retried: Outcomes) -> (String, usize) {
-    batch.take_operations();
-    let retried_reads = batch.reads_to_retry(&outcomes).len();
-    let outcomes = batch.merge_own_reads(outcomes, retried);
-    batch.finish(outcomes, Vec::new());
-    (String::from_utf8(std::mem::take(&mut batch.out)).unwrap(), retried_reads)
-}
-
 fn written() -> Outcome {
     Outcome::Written(ReplacedRecord::default())
-}
-
-#[test]
-fn a_read_finds_the_last_write_before_it() {
-    let mut batch = RequestBatch::default();
-    set(&mut batch, b"k", b"1", None);
-    assert!(queue_get_of(&mut batch, b"k"));
-    assert!(!queue_get_of(&mut batch, b"other"), "of the same slot, but nobody has written it");
-    set(&mut batch, b"k", b"2", None);
-    set(&mut batch, b"short", b"3", Some(UnixMs(1000)));
-    assert!(queue_get_of(&mut batch, b"k") && queue_get_of(&mut batch, b"k") && queue_get_of(&mut batch, b"short"));
-    batch.push_write(Slot::FIRST, Bytes::from_static(b"k"), None, None);
-    batch.push_reply(1, ReplyKind::Deleted, Protocol::Resp2);
-    assert!(queue_get_of(&mut batch, b"k"));
-
-    let outcomes = smallvec![written(), found(Bytes::from_static(b"0")), written(), written(), written()];
-    let answers = replies(&mut batch, outcomes, Outcomes::new());
-
-    let expected = "+OK\r\n$1\r\n1\r\n$1\r\n0\r\n+OK\r\n+OK\r\n$1\r\n2\r\n$1\r\n2\r\n$-1\r\n:0\r\n$-1\r\n";
-    assert_eq!(answers, (expected.to_owned(), 0));
-    assert!(!queue_get_of(&mut batch, b"k"), "the next turn has written nothing yet");
-}
-
-fn failed_write() -> Outcome {
-    Outcome::Failed(QuorumError::TooFewForWrite { reachable: 1, needed: 2 })
-}
-
-#[test]
-fn reads_of_a_failed_write_are_retried_once() {
-    let mut batch = RequestBatch::default();
-    set(&mut batch, b"k", b"1", None);
-    assert!(queue_get_of(&mut batch, b"k") && queue_get_of(&mut batch, b"k"));
-    // Neither a write of another key in the slot nor a later write without effect prevents the retry.
-    set(&mut batch, b"other", b"2", None);
-    set(&mut batch, b"k", b"3", None);
-
-    let answers =
-        replies(&mut batch, smallvec![failed_write(), written(), failed_write()], smallvec![found("0".into())]);
-
-    let failed = "-NOQUORUM 1 of 2 replicas reachable; nothing was written\r\n";
-    assert_eq!(answers, (format!("{failed}$1\r\n0\r\n$1\r\n0\r\n+OK\r\n{failed}"), 1));
-}
-
-#[test]
-fn a_read_of_a_failed_write_fails_if_a_later_write_may_have_changed_the_key() {
-    let unknown = Outcome::Failed(QuorumError::Indeterminate { acks: 1, needed: 2, reason: None });
-    for later in [written(), unknown] {
-        let mut batch = RequestBatch::default();
-        set(&mut batch, b"k", b"1", None);
-        assert!(queue_get_of(&mut batch, b"k"));
-        set(&mut batch, b"k", b"2", None);
-        set(&mut batch, b"k", b"3", None);
-
-        let (answers, asked) =
-            replies(&mut batch, smallvec![failed_write(), failed_write(), later.clone()], Outcomes::new());
-
-        assert_eq!(asked, 0, "{later:?}");
-        assert_eq!(answers.matches("-NOQUORUM 1 of 2 replicas reachable; nothing was written").count(), 3, "{answers}");
-    }
-}
-
-#[test]
-fn retried_reads_are_limited_by_the_read_window() {
-    let mut batch = RequestBatch::default();
-    let keys: Vec<&'static [u8]> = b"0123456789abcdefghijklmnopqrstuvwxyz".chunks(1).collect();
-    for key in &keys {
-        set(&mut batch, key, b"v", None);
-    }
-    assert!(keys.iter().all(|key| queue_get_of(&mut batch, key)));
-    let reads_max = batch.read_window.reads_max();
-
-    let asked = (0..reads_max).map(|_| found("0".into())).collect();
-    let (answers, asked) = replies(&mut batch, keys.iter().map(|_| failed_write()).collect(), asked);
-
-    assert_eq!((asked, answers.matches("$1\r\n0\r\n").count()), (reads_max, reads_max));
-    assert_eq!(answers.matches("-NOQUORUM").count(), 2 * keys.len() - reads_max);
-}
-
-#[test]
-fn values_read_from_writes_count_toward_a_full_batch() {
-    let mut batch = RequestBatch::default();
-    batch.push_write(Slot::FIRST, Bytes::from_static(b"k"), Some(vec![0; REPLY_BYTES_MAX].into()), None);
-    batch.push_reply(1, ReplyKind::Stored, Protocol::Resp2);
-    assert!(!batch.is_full());
-    assert!(queue_get_of(&mut batch, b"k") && batch.is_full());
-    assert_eq!(batch.room(), OPERATIONS_MAX - 2);
 }
 
 #[test]

@@ -1,28 +1,20 @@
 //! Keeps the updates of one batch in order: a plain state machine.
 //!
-//! Updates that have a key in common form a *chain*, and with an open update, which may use any key, all do. Chains go
-//! side by side. Each sends its next piece once the one before has ended: a series, or else a single update.
-//! So a piece that has to be repeated is not overtaken.
+//! The updates that have to keep their order form a *chain*. Mostly that is all of them. A chain sends its next *piece* once the one
+//! before has ended: a series, or else a single update. So a piece that has to be repeated is not overtaken. A chain ends before
+//! a blocking command that has to be served on its own.
 //!
-//! One order holds across chains: whoever pops an element finds what its connection has written before it, such as the job
-//! to which an id belongs. So a push waits until the updates before it have reached their replicas, unless these are in its
-//! series or are pushes themselves. Where pushes and other updates would keep waiting for each other, all are one chain.
-//! If that would be a distributed transaction, an update of keys that the batch has pushed to counts as a push instead.
-//!
-//! With a blocking command, too, all updates are one chain. It ends before such a command that has to be served on its own.
+//! Where the quorums allow no transaction across nodes, only updates with a key in common form a chain, and chains go side by side.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet, HashSetExt};
 use ringkv_base::codec::split_array;
-use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::ring::Slot;
 use ringkv_cluster::coordinator::{Action, Traits, Update};
 use ringkv_peer::{Reason, UpdateResult};
-use smallvec::SmallVec;
 
-use super::stages::Order;
+use crate::request::batch::conditions::PipelineOrder;
 
 /// The most members of a series, and the most members that are no single commands. They bound its time.
 const MEMBERS_MAX: usize = 512;
@@ -37,10 +29,6 @@ pub(super) struct Chains {
     /// What is under way, in the order in which it was sent.
     sent: Vec<Piece>,
     results: Vec<Option<UpdateResult>>,
-    /// The position and the slots of each update that is no push and was sent, and for which pushes have not waited yet.
-    written: Vec<(usize, SmallVec<[Slot; 4]>)>,
-    /// The position of the last push, or else 0. Later updates need not be noted in `written`.
-    last_push: usize,
 }
 
 struct Chain {
@@ -65,21 +53,14 @@ fn keeps_to_one_key(update: &Update) -> bool {
     update.has_one_key() && !update.is_open()
 }
 
-pub(super) fn is_push(update: &Update) -> bool {
-    update.traits.contains(Traits::PUSH)
-}
-
-/// What is sent next.
-#[derive(Default)]
-pub(super) struct Step {
-    /// These slots have to reach all their replicas first.
-    pub(super) awaited: Vec<Slot>,
-    pub(super) pieces: Vec<Update>,
+/// Whether the second of two updates may add an element that names what the first has written, such as the id of a job.
+fn may_announce(pair: &[Update]) -> bool {
+    !pair[0].traits.contains(Traits::PUSH) && pair[1].traits.contains(Traits::PUSH)
 }
 
 /// Whether these updates gain nothing from chains, so that all can be sent at once.
 pub(super) fn are_independent(updates: &[Update]) -> bool {
-    let are_apart = |pair: &[Update]| pair[0].slot != pair[1].slot && (is_push(&pair[0]) || !is_push(&pair[1]));
+    let are_apart = |pair: &[Update]| pair[0].slot != pair[1].slot && !may_announce(pair);
     matches!(updates, [only] if !only.keys.is_empty())
         || updates.iter().all(keeps_to_one_key) && updates.windows(2).all(are_apart) && have_different_keys(updates)
 }
@@ -90,8 +71,8 @@ fn have_different_keys(updates: &[Update]) -> bool {
 }
 
 /// For each update, the position of the first one of its chain.
-fn find_chains(updates: &[Update], order: Order) -> Vec<usize> {
-    if order != Order::ByKey || updates.iter().any(Update::is_open) {
+fn find_chains(updates: &[Update], order: PipelineOrder) -> Vec<usize> {
+    if order == PipelineOrder::Total || updates.iter().any(Update::is_open) || updates.windows(2).any(may_announce) {
         return vec![0; updates.len()];
     }
     // Each update points to an earlier one of its chain, and the first to itself.
@@ -112,107 +93,52 @@ fn find_chains(updates: &[Update], order: Order) -> Vec<usize> {
     (0..updates.len()).map(|position| first_of(&earlier, position)).collect()
 }
 
-/// Whether it happens more than once that a push waits for an update which has waited for an earlier push.
-fn take_turns_with_pushes(updates: &[Update], chains: &[usize]) -> bool {
-    let mut has_pushed = vec![false; updates.len()];
-    // The chain of the last update that has followed a push in its chain.
-    let mut behind_push = None;
-    let mut turns = 0;
-    for (update, &chain) in updates.iter().zip(chains) {
-        if is_push(update) {
-            turns += usize::from(behind_push.take_if(|behind| *behind != chain).is_some());
-            has_pushed[chain] = true;
-        } else if has_pushed[chain] {
-            behind_push = Some(chain);
-        }
-    }
-    turns > 1
-}
-
-/// Lets no push wait for the updates of keys to which earlier ones have pushed, such as LTRIM after LPUSH.
-fn extend_pushes(updates: &mut [Update]) {
-    let mut pushed = HashSet::default();
-    for Update { keys, traits, .. } in updates {
-        if traits.contains(Traits::PUSH) || keys.iter().all(|key| pushed.contains(key)) {
-            *traits |= Traits::PUSH;
-            pushed.extend(keys.iter());
-        }
-    }
-}
-
 impl Chains {
-    /// Sorts updates into chains. They form series only if all nodes `know_series`.
-    pub(super) fn new(
-        mut updates: Vec<Update>,
-        order: Order,
-        know_series: bool,
-        have_same_replicas: impl FnOnce(&[Update]) -> bool,
-    ) -> Self {
-        let (mut chains, mut numbers, results) = (Vec::new(), find_chains(&updates, order), vec![None; updates.len()]);
-        if know_series && take_turns_with_pushes(&updates, &numbers) {
-            if !have_same_replicas(&updates) && !is_on(Mutation::PipelineIsDistributedTransaction) {
-                extend_pushes(&mut updates);
-            }
-            if take_turns_with_pushes(&updates, &numbers) {
-                numbers.fill(0);
-            }
-        }
-        let last_push = updates.iter().rposition(is_push).unwrap_or(0);
+    /// Sorts updates into chains. Unless they `may_form_series`, each piece is a single update.
+    pub(super) fn new(updates: Vec<Update>, order: PipelineOrder, may_form_series: bool) -> Self {
+        let results = vec![None; updates.len()];
+        let members_max = if may_form_series { MEMBERS_MAX } else { 1 };
+        let mut chains = Vec::new();
+        // The position of the first update of each chain is replaced by the number of that chain.
+        let mut numbers = find_chains(&updates, order);
         for (position, update) in updates.into_iter().enumerate() {
             if numbers[position] == position {
                 numbers[position] = chains.len();
-                chains.push(Chain { waiting: VecDeque::new(), members_max: if know_series { MEMBERS_MAX } else { 1 } });
+                chains.push(Chain { waiting: VecDeque::new(), members_max });
             } else {
                 numbers[position] = numbers[numbers[position]];
             }
             chains[numbers[position]].waiting.push_back((position, update));
         }
-        Self { all: chains, sent: Vec::new(), results, written: Vec::new(), last_push }
+        Self { all: chains, sent: Vec::new(), results }
     }
 
-    /// The next piece of each chain that may go on. [`Self::complete`] has to follow. Without any, all updates have ended.
-    pub(super) fn next_step(&mut self) -> Step {
-        // The first update that is no push in each of two chains, so that one of them is of another chain than any push.
-        let first_write = |(number, chain): (usize, &Chain)| {
-            Some((chain.waiting.iter().find(|(_, update)| !is_push(update))?.0, number))
-        };
-        let mut first_writes: Vec<_> = self.all.iter().enumerate().filter_map(first_write).collect();
-        first_writes.sort_unstable();
-        let (mut step, sent_before, mut last_sent_push) = (Step::default(), self.written.len(), 0);
+    /// The next piece of each chain. [`Self::complete`] has to follow. Without any, all updates have ended.
+    pub(super) fn next_pieces(&mut self) -> Vec<Update> {
+        let mut pieces = Vec::new();
         for (number, chain) in self.all.iter_mut().enumerate() {
-            let other = first_writes.iter().find(|(_, of)| *of != number).map_or(usize::MAX, |(position, _)| *position);
-            let ready =
-                chain.waiting.iter().take_while(|(position, update)| *position < other || !is_push(update)).count();
-            let members = chain.series_len(ready);
-            let count = members.max(1).min(ready);
-            if count == 1 && chain.waiting[0].1.traits.contains(Traits::DIVIDED) {
+            let members = chain.series_len();
+            if members > 1 {
+                let (positions, updates): (Vec<_>, Vec<_>) = chain.waiting.drain(..members).unzip();
+                let members = Arc::new(updates);
+                pieces.push(Update::series(Arc::clone(&members), members[0].protocol));
+                self.sent.push(Piece::Series { chain: number, positions, members });
+                continue;
+            }
+            let Some((position, update)) = chain.waiting.pop_front() else { continue };
+            // Alone, a read of streams with different replicas has a cheaper way than a transaction.
+            if update.traits.contains(Traits::DIVIDED) {
                 chain.waiting.clear();
                 continue;
             }
-            for (position, update) in chain.waiting.range(..count) {
-                match is_push(update) {
-                    true => last_sent_push = last_sent_push.max(*position),
-                    false if *position < self.last_push => self.written.push((*position, update.slots())),
-                    false => {}
-                }
-            }
-            let (positions, updates): (Vec<_>, Vec<_>) = chain.waiting.drain(..count).unzip();
-            if members > 1 {
-                let (protocol, members) = (updates[0].protocol, Arc::new(updates));
-                step.pieces.push(Update::series(Arc::clone(&members), protocol));
-                self.sent.push(Piece::Series { chain: number, positions, members });
-            } else if let Some((position, update)) = positions.into_iter().zip(updates).next() {
-                let blocking = update.traits.contains(Traits::BLOCKS).then(|| Box::new(update.clone()));
-                self.sent.push(Piece::Single(number, position, blocking));
-                step.pieces.push(update);
-            }
+            let blocking = update.traits.contains(Traits::BLOCKS).then(|| Box::new(update.clone()));
+            self.sent.push(Piece::Single(number, position, blocking));
+            pieces.push(update);
         }
-        let awaited = self.written.extract_if(..sent_before, |(position, _)| *position < last_sent_push);
-        step.awaited = awaited.flat_map(|(_, slots)| slots).collect();
-        step
+        pieces
     }
 
-    /// Notes the results of the pieces, in their order.
+    /// Notes the results of the pieces, in their order. The proposer has a series divided if only some of its members may fail.
     pub(super) fn complete(&mut self, results: Vec<UpdateResult>) {
         for (piece, result) in self.sent.drain(..).zip(results) {
             // It has waited until its deadline. If each further piece did so, the client would get no reply in time.
@@ -266,8 +192,8 @@ impl Chains {
 }
 
 impl Chain {
-    /// How many of the next updates, of which so many are `ready`, can form a series.
-    fn series_len(&self, ready: usize) -> usize {
+    /// How many of the next updates can form a series.
+    fn series_len(&self) -> usize {
         let Some((_, first)) = self.waiting.front() else { return 0 };
         let (mut bytes, mut programs, mut has_one_key) = (0, 0, true);
         // Long updates gain more from a series in two rounds than from one round each.
@@ -282,7 +208,7 @@ impl Chain {
                 && update.protocol == first.protocol
                 && !update.keys.is_empty()
         };
-        self.waiting.iter().take(self.members_max.min(ready)).take_while(fits).count()
+        self.waiting.iter().take(self.members_max).take_while(fits).count()
     }
 }
 
@@ -320,12 +246,10 @@ mod tests {
         Update::new(Action::Command(vec![Bytes::from(*keys)]), names, traits, Protocol::Resp2)
     }
 
-    /// The pieces that are sent together, step by step, if series of more than `members_max` are refused. Only `z` has other replicas.
-    fn steps(updates: &[&'static str], know_series: bool, members_max: usize) -> Vec<String> {
-        let (mut chains, mut steps) = (
-            Chains::new(updates.iter().map(update).collect(), Order::ByKey, know_series, |_| !updates.contains(&"z")),
-            Vec::new(),
-        );
+    /// The pieces that are sent together, step by step, if series of more than `members_max` are refused.
+    fn steps(updates: &[&'static str], may_form_series: bool, members_max: usize) -> Vec<String> {
+        let mut chains = Chains::new(updates.iter().map(update).collect(), PipelineOrder::ByKey, may_form_series);
+        let mut steps = Vec::new();
         let names = |piece: &Update| -> Vec<String> {
             piece.members().iter().map(|member| String::from_utf8_lossy(&member.words()[0]).into_owned()).collect()
         };
@@ -336,10 +260,9 @@ mod tests {
             }
             _ => UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, message: Bytes::new() },
         };
-        while let Step { awaited, pieces } = chains.next_step()
+        while let pieces = chains.next_pieces()
             && !pieces.is_empty()
         {
-            steps.extend((!awaited.is_empty()).then(|| format!("wait for {}", awaited.len())));
             steps.push(pieces.iter().map(|piece| names(piece).join("+")).collect::<Vec<_>>().join(" "));
             chains.complete(pieces.iter().map(result).collect());
         }
@@ -365,25 +288,12 @@ mod tests {
 
     #[test]
     fn a_push_follows_what_was_written_before_it() {
-        assert_eq!(steps(&["a", "q!", "b", "q!", "q", "c"], true, 9), ["a b c", "wait for 2", "q!+q!+q"]);
-        assert_eq!(steps(&["q!", "r!", "a", "q!"], true, 9), ["q! r! a", "wait for 1", "q!"]);
-        assert_eq!(steps(&["q", "q!", "q!"], true, 9), ["q+q!+q!"]);
+        assert_eq!(steps(&["a", "q!", "b"], true, 9), ["a+q!+b"]);
+        assert_eq!(steps(&["q!", "r!", "a"], true, 9), ["q! r! a"]);
         assert!(
             are_independent(&["q!", "r!", "a"].each_ref().map(update))
                 && !are_independent(&["a", "q!"].each_ref().map(update))
         );
-    }
-
-    #[test]
-    fn pushes_and_other_updates_that_would_take_turns_travel_together() {
-        assert_eq!(steps(&["q!", "q", "r!", "r", "s!", "s"], true, 9), ["q!+q+r!+r+s!+s"]);
-        assert_eq!(steps(&["q!", "q", "r!"], true, 9), ["q!+q", "wait for 1", "r!"]);
-    }
-
-    #[test]
-    fn lists_with_different_replicas_are_pushed_to_and_trimmed_side_by_side() {
-        assert_eq!(steps(&["q!", "q", "r!", "r", "z!", "z"], true, 9), ["q!+q r!+r z!+z"]);
-        assert_eq!(steps(&["a", "q!", "q", "r!", "r", "z!", "z"], true, 9), ["a", "wait for 1", "q!+q r!+r z!+z"]);
     }
 
     #[test]
@@ -395,11 +305,11 @@ mod tests {
     fn a_chain_ends_with_the_first_piece_that_passes_its_deadline() {
         for reason in [Reason::Contended, Reason::InUseAt(NodeNumber(1)), Reason::Fenced(Hlc(1))] {
             let mut chains =
-                Chains::new(["a", "b", "a", "b"].iter().map(update).collect(), Order::ByKey, false, |_| true);
+                Chains::new(["a", "b", "a", "b"].iter().map(update).collect(), PipelineOrder::ByKey, false);
             let late = UpdateResult::NotDone { reason, message: Bytes::new() };
             let done = UpdateResult::unchanged("");
             for results in [vec![late.clone(), done.clone()], vec![done.clone()]] {
-                assert_eq!(chains.next_step().pieces.len(), results.len());
+                assert_eq!(chains.next_pieces().len(), results.len());
                 chains.complete(results);
             }
             assert_eq!(chains.into_results(), [late.clone(), done.clone(), late, done]);

@@ -7,7 +7,6 @@ use ringkv_base::codec::is_error;
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::{SMALL_BYTES, WorkingMemory};
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Cost, LocalResult, ScriptHistory, Traits, Update, UpdateEngine};
@@ -18,10 +17,13 @@ use crate::admin::client::own_writes::OwnWrites;
 use crate::admin::client::registry::Client;
 use crate::admin::metrics::ScriptTrace;
 use crate::data::key::rename::in_steps;
+use crate::request::batch::conditions::PipelineOrder;
 use crate::server::Server;
 
-use super::chains::{Chains, Step, are_independent, is_push};
-use super::stages::{Order, stages};
+use super::chains::{Chains, are_independent};
+
+/// So many updates take no longer one after the other than together in a distributed transaction, and cost less.
+const SEPARATE_UPDATES_MAX: usize = 3;
 
 /// Carries out an update at once if it uses no key, or is quick and this node is the only replica of its keys.
 pub(super) fn run_now(
@@ -76,12 +78,19 @@ fn record_trace(server: &Server, client: Option<&Client>, reply: &[u8]) -> usize
     })
 }
 
-/// As [`run_in_order`], for a client of this server. If that `is_strict`, the order holds across keys, except within a run.
-pub async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: bool) -> Vec<UpdateResult> {
-    let mut results = if is_strict && updates.len() > 1 && !is_on(Mutation::UpdatesGoSideBySide) {
-        Box::pin(run_in_stages(&server.updates, updates)).await
+/// Carries out the updates of a client's batch in this order, and returns their results.
+pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>, order: PipelineOrder) -> Vec<UpdateResult> {
+    let engine = &server.updates;
+    let mut results = if order == PipelineOrder::ByKey || updates.len() == 1 || is_on(Mutation::UpdatesGoSideBySide) {
+        run_in_order(engine, updates).await
+    } else if are_cheaper_apart(engine, &updates) {
+        let mut results = Vec::with_capacity(updates.len());
+        for update in updates {
+            results.extend(Box::pin(run_in_order(engine, vec![update])).await);
+        }
+        results
     } else {
-        run_in_order(&server.updates, updates).await
+        Box::pin(run_chains(engine, updates, PipelineOrder::Total, false)).await
     };
     for result in &mut results {
         take_trace(server, result);
@@ -89,12 +98,18 @@ pub async fn run_batch(server: &Server, updates: Vec<Update>, is_strict: bool) -
     results
 }
 
-/// As [`run_batch`], for updates that form one chain. If they `publish`, each piece waits until the one before has reached all replicas.
+/// Whether these are few updates that only their series would make a distributed transaction.
+fn are_cheaper_apart(engine: &UpdateEngine, updates: &[Update]) -> bool {
+    updates.len() <= SEPARATE_UPDATES_MAX
+        && !have_same_replicas(engine, updates)
+        && updates.chunks(1).all(|one| !one[0].is_open() && have_same_replicas(engine, one))
+}
+
+/// Carries out updates as one chain. If they `publish`, each piece waits until the one before has reached all replicas.
 /// The results end before a blocking command that has to be served on its own.
-pub fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> BoxedFuture<'_, Vec<UpdateResult>> {
+pub(crate) fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> BoxedFuture<'_, Vec<UpdateResult>> {
     Box::pin(async move {
-        let order = if publish { Order::WithMessages } else { Order::Total };
-        let mut results = run_chains(&server.updates, updates, order).await;
+        let mut results = run_chains(&server.updates, updates, PipelineOrder::Total, publish).await;
         for result in &mut results {
             take_trace(server, result);
         }
@@ -146,7 +161,7 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
     let results = if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
         engine.update(updates).await
     } else {
-        Box::pin(run_chains(engine, updates, Order::ByKey)).await
+        Box::pin(run_chains(engine, updates, PipelineOrder::ByKey, false)).await
     };
     if let Some(history) = history {
         let is_unchanged =
@@ -156,53 +171,34 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
     results
 }
 
-async fn run_in_stages(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
-    let has_runs = !engine.coordinator.replica.orders_pipelines() || is_on(Mutation::OrderedUpdatesFormRuns);
-    let stages = stages(&updates, has_runs, |updates| have_same_replicas(engine, updates));
-    let mut results = Vec::with_capacity(updates.len());
-    let mut updates = updates.into_iter();
-    let mut written = Vec::new();
-    for (len, order) in stages {
-        let stage: Vec<_> = updates.by_ref().take(len).collect();
-        if stage.iter().any(is_push) {
-            wait_before_push(engine, std::mem::take(&mut written)).await;
-        }
-        written.extend(stage.iter().filter(|update| !is_push(update)).flat_map(Update::slots));
-        results.extend(match order {
-            Order::ByKey => run_in_order(engine, stage).await,
-            Order::Total | Order::WithMessages => run_chains(engine, stage, order).await,
-        });
-    }
-    results
-}
-
-/// Lets what was written to these slots reach all replicas, for those who pop an element and then read one replica.
-async fn wait_before_push(engine: &UpdateEngine, slots: Vec<Slot>) {
-    let quorum = engine.coordinator.quorum();
-    if !slots.is_empty() && quorum.replicas > 1 && !quorum.is_strict(quorum) {
-        Box::pin(engine.coordinator.wait_for_updates(slots)).await;
-    }
-}
-
-async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Order) -> Vec<UpdateResult> {
-    let mut chains = Chains::new(updates, order, !engine.coordinator.replica.topology.is_unreplicated(), |updates| {
-        have_same_replicas(engine, updates)
-    });
+/// Sends the pieces of each chain one after the other, until all updates have a result or a blocking command has to wait.
+async fn run_chains(
+    engine: &Arc<UpdateEngine>,
+    updates: Vec<Update>,
+    order: PipelineOrder,
+    publish: bool,
+) -> Vec<UpdateResult> {
+    let coordinator = &engine.coordinator;
+    let mut chains = Chains::new(updates, order, !coordinator.replica.topology.is_unreplicated());
     let mut last_written = Vec::new();
     let mut has_published_here = false;
     let mut reply_bytes = 0;
     loop {
-        let Step { mut awaited, pieces } = chains.next_step();
-        if order == Order::WithMessages && !pieces.is_empty() {
-            awaited = std::mem::replace(&mut last_written, pieces.iter().flat_map(Update::slots).collect());
-            engine.coordinator.departure_of_messages().await;
+        let pieces = chains.next_pieces();
+        if publish && !pieces.is_empty() {
+            coordinator.departure_of_messages().await;
             // An update without keys does not wait for its messages, and the next one may publish at another node.
             let has_keys = pieces.iter().any(|piece| !piece.keys.is_empty());
             if std::mem::replace(&mut has_published_here, !has_keys) && has_keys {
-                engine.coordinator.arrival_of_messages().await;
+                coordinator.arrival_of_messages().await;
+            }
+            // A subscriber that reads one replica has to find what the earlier pieces have written.
+            let written = std::mem::replace(&mut last_written, pieces.iter().flat_map(Update::slots).collect());
+            let quorum = coordinator.quorum();
+            if !written.is_empty() && quorum.replicas > 1 && !quorum.is_strict(quorum) {
+                Box::pin(coordinator.wait_for_updates(written)).await;
             }
         }
-        wait_before_push(engine, awaited).await;
         let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();
         let mut results = match <[Update; 1]>::try_from(pieces) {
             Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
@@ -217,7 +213,7 @@ async fn run_chains(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: Ord
         reply_bytes += results.iter().map(|result| result.bytes().len()).sum::<usize>();
         chains.complete(results);
         // Another proposer forgets each reply that it has sent, so only this node sees them pile up.
-        if reply_bytes > SMALL_BYTES && has_used_up(&engine.coordinator.replica.working_memory, reply_bytes) {
+        if reply_bytes > SMALL_BYTES && has_used_up(&coordinator.replica.working_memory, reply_bytes) {
             chains.refuse_rest(&UpdateResult::NotDone { reason: Reason::Refused, message: NO_ROOM.into() });
         }
     }

@@ -12,16 +12,13 @@ mod handler;
 mod plain_writes;
 mod route;
 mod serve;
-mod stages;
 
 pub(crate) use call::call;
 pub use execute::run_in_order;
-pub(crate) use execute::{run, run_tracked};
-pub use execute::{run_batch, run_chain};
+pub(crate) use execute::{run, run_batch, run_chain, run_tracked};
 pub(crate) use executor::deletion;
 pub use executor::{Commands, parse_update};
 pub(crate) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
 pub(crate) use plain_writes::{Motive, WriteWay, write_way};
-pub(crate) use route::{Earlier, Kind, Place, Route, route};
+pub(crate) use route::{Earlier, Place, Route, route};
 pub(crate) use serve::argument_error;
-pub use stages::LONG_RUN;

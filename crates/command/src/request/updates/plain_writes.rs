@@ -17,7 +17,7 @@ pub(crate) enum Motive {
     SeveralKeys,
     /// A plain write of its slot has just met another write, and was left in doubt.
     Contention,
-    /// It follows an update of its slot in a pipeline, and could travel with that. So could a read.
+    /// It is part of a pipeline, and has to keep its place there. So may a read.
     Pipeline,
 }
 
@@ -48,10 +48,7 @@ pub(crate) fn write_way(
         Motive::Events | Motive::SeveralKeys => connection.write >= cluster.update_quorum() || can_update(),
         // No other write can keep a write from its first ack.
         Motive::Contention => connection.write > 1 && connection.write == cluster.write && can_update(),
-        Motive::Pipeline => {
-            (connection == cluster || connection.write == cluster.write && connection.is_strict(cluster))
-                && can_update()
-        }
+        Motive::Pipeline => connection.write == cluster.write && can_update(),
     };
     match motive {
         _ if !is_update => WriteWay::Plain,
@@ -78,7 +75,7 @@ mod tests {
             ((2, 1), (2, 1), true, [Update, Update, Update, Update]),
             ((2, 1), (2, 1), false, [Update, Update, Plain, Plain]),
             ((2, 2), (2, 1), true, [Update, Update, Update, Update]),
-            ((2, 1), (2, 2), true, [Update, Update, Update, Plain]),
+            ((2, 1), (2, 2), true, [Update, Update, Update, Update]),
             ((3, 1), (2, 1), true, [Update, UpdateWithCopies(3), Plain, Plain]),
             ((1, 1), (2, 1), true, [Update, Update, Plain, Plain]),
             ((1, 1), (2, 1), false, [Update, Plain, Plain, Plain]),

@@ -5,14 +5,14 @@ use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::short_list::collect_short;
 use ringkv_base::value::limits::in_place_bytes_max;
-use ringkv_cluster::coordinator::{Action, Keys, LocalResult, Traits, Update, UpdateRef};
+use ringkv_cluster::coordinator::{Action, Keys, LocalResult, Update, UpdateRef};
 use ringkv_cluster::handler::UpdateContext;
 use ringkv_store::ascending_slots;
 use smallvec::SmallVec;
 
-use crate::admin::client::tracked_commands::is_reported_read;
 use crate::catalog::spec::{CommandSpec, Flags};
 use crate::errors::CommandError;
+use crate::request::batch::conditions::PipelineOrder;
 use crate::request::batch::expected_replies;
 use crate::request::context::{Context, Flow};
 
@@ -21,10 +21,10 @@ use super::execute::run_now;
 use super::executor::traits_of;
 use super::handler::Handler;
 use super::plain_writes::{Motive, WriteWay, write_way};
-use super::route::{Kind, Place, Route, route};
+use super::route::{Place, Route, route};
 
-/// A larger plain write waits for the next batch, since it has a cheaper way than an update.
-const FOLLOWER_BYTES_MAX: usize = 8 << 10;
+/// A plain write outside of a series takes a round trip of its own. So a series is better as soon as two such writes fit into it.
+const MEMBER_BYTES_MAX: usize = chains::BYTES_MAX / 2;
 
 impl Context<'_> {
     /// The request as an update whose keys are the arguments at `positions`. `slot` is that of the first.
@@ -39,13 +39,13 @@ impl Context<'_> {
     #[inline]
     fn route_of<S: AsRef<[Slot]>>(&self, slot: Slot, slots: impl FnOnce() -> Option<S>) -> Route {
         let place = if self.server.coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };
-        route(Kind::Update, place, self.batch.earlier(slots))
+        route(place, || self.batch.earlier(slots))
     }
 
     /// Whether an update of keys that are not known yet may have to wait for the next batch.
     pub(crate) fn may_have_to_wait(&self) -> bool {
         self.server.replica.topology.is_unreplicated()
-            && route(Kind::Update, Place::Here, self.batch.earlier(|| None::<[Slot; 0]>)) == Route::NextBatch
+            && route(Place::Here, || self.batch.earlier(|| None::<[Slot; 0]>)) == Route::NextBatch
     }
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
@@ -88,7 +88,7 @@ impl Context<'_> {
                 let update = UpdateRef { slot, keys: &keys(), args: &args, action: None, protocol, ignores_values };
                 server.updates.update_local(&update, self.now, &mut self.batch.out)
             }
-            Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
+            Route::WithBatch => LocalResult::NotHere,
         };
         Ok(if self.has_ended(local) {
             Flow::Next
@@ -100,9 +100,7 @@ impl Context<'_> {
     /// Adds an update of one key that has other replicas to the batch, without searching its arguments for keys.
     #[inline]
     pub(crate) fn join_batch_with_single_key(&mut self, spec: &CommandSpec) -> Flow {
-        let slot = self.slot;
-        let route = route(Kind::Update, Place::Cluster, self.batch.earlier(|| Some([slot])));
-        self.join_batch(self.to_update(spec, slot, &[1]), route)
+        self.join_batch(self.to_update(spec, self.slot, &[1]), Route::WithBatch)
     }
 
     /// Carries out an update of one key of which this node is the only replica at once, by a shorter way, if it has no events to
@@ -110,8 +108,8 @@ impl Context<'_> {
     #[inline]
     fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
         let slot = self.slot;
-        if self.batch.checks_writes
-            || route(Kind::Update, Place::Here, self.batch.earlier(|| Some([slot]))) != Route::Now
+        if self.batch.conditions.checks_each_command
+            || route(Place::Here, || self.batch.earlier(|| Some([slot]))) != Route::Now
         {
             return false;
         }
@@ -128,39 +126,27 @@ impl Context<'_> {
         write_way(motive, self.state.quorum, self.server.coordinator.quorum(), can_update)
     }
 
-    /// Serves a read or a plain write of the key in argument 1 that has to wait for earlier commands of its batch. As an update
-    /// it can travel with them, which saves a round trip for each such command of a pipeline.
-    #[cold]
+    /// Serves a read or a plain write of the key in argument 1 that has to wait for earlier commands of its batch.
+    #[inline(never)]
     pub(crate) fn follow(&mut self) -> Flow {
         self.follow_with(self.slot, &[1])
     }
 
-    /// The same for the keys at `positions`, the first of which has `slot`.
+    /// Serves a read or a plain write of the keys at `positions`, the first of which has `slot`, behind the earlier commands
+    /// of its batch. As an update it travels with them. If it cannot be one, it begins the next batch.
     pub(crate) fn follow_with(&mut self, slot: Slot, positions: &[usize]) -> Flow {
-        let spec = self.batch.timer.current();
         let others = positions[1..].iter().map(|&position| Slot::of_key(self.request.arg(position)));
-        let slots = ascending_slots(std::iter::once(slot).chain(others));
-        let may_follow = self.batch.order.goes_on && self.may_join_chain(positions, &slots);
-        let kind = if self.batch.is_strict || is_reported_read(self, spec) { Kind::Update } else { Kind::Follower };
-        match route(kind, Place::Cluster, self.batch.earlier(|| Some(&slots))) {
-            route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
-                let flow = self.join_batch(self.to_update(spec, slot, positions), route);
-                if spec.flags.contains(Flags::WRITE) || self.count_large_reply() == Flow::Next {
-                    flow
-                } else {
-                    Flow::Yield
-                }
-            }
-            _ => Flow::Barrier,
+        if !self.may_join_chain(positions, &ascending_slots(std::iter::once(slot).chain(others))) {
+            return Flow::Barrier;
         }
+        let spec = self.batch.timer.current();
+        let flow = self.join_batch(self.to_update(spec, slot, positions), Route::WithBatch);
+        if spec.flags.contains(Flags::WRITE) || self.count_large_reply() == Flow::Next { flow } else { Flow::Yield }
     }
 
     /// Whether a command that has another way can be a member of a series instead. Its keys are at `positions`, and have these `slots`.
     pub(crate) fn may_join_chain(&self, positions: &[usize], slots: &[Slot]) -> bool {
-        // Without runs, each plain write would take a round trip. So a series is better as soon as two fit into it.
-        let is_ordered = self.batch.is_strict && self.batch.is_ordered;
-        let bytes_max = if is_ordered { chains::BYTES_MAX / 2 } else { FOLLOWER_BYTES_MAX };
-        self.request.frame_len() <= bytes_max
+        self.request.frame_len() <= MEMBER_BYTES_MAX
             && self.server.coordinator.is_within_transaction_limits(positions.len(), self.request.frame_len())
             && self.server.coordinator.check_transaction(slots).is_ok()
             && !self.server.replica.topology.is_unreplicated()
@@ -178,12 +164,16 @@ impl Context<'_> {
         let route = match (update.keys.is_empty(), self.server.replica.topology.is_unreplicated()) {
             (false, _) => self.route_of(update.slot, slots),
             // A script without keys may publish.
-            (true, _) if !update.is_open() && self.batch.is_strict && matches!(update.action, Action::Script(_)) => {
-                route(Kind::Update, Place::Here, self.batch.earlier(slots))
+            (true, _)
+                if !update.is_open()
+                    && self.batch.conditions.order == PipelineOrder::Total
+                    && matches!(update.action, Action::Script(_)) =>
+            {
+                route(Place::Here, || self.batch.earlier(slots))
             }
-            (true, _) if !update.is_open() => route(Kind::Update, Place::Nowhere, self.batch.earlier(slots)),
-            (true, true) => route(Kind::Update, Place::Here, self.batch.earlier(slots)),
-            (true, false) => route(Kind::Update, Place::Cluster, self.batch.earlier(slots)),
+            (true, _) if !update.is_open() => route(Place::Nowhere, || self.batch.earlier(slots)),
+            (true, true) => route(Place::Here, || self.batch.earlier(slots)),
+            (true, false) => route(Place::Cluster, || self.batch.earlier(slots)),
         };
         let local = match route {
             Route::NextBatch => return Flow::Barrier,
@@ -193,7 +183,7 @@ impl Context<'_> {
                 })
             }
             Route::Now => run_now(self.server, Some(self.client), &update, self.now, &mut self.batch.out),
-            Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
+            Route::WithBatch => LocalResult::NotHere,
         };
         if self.has_ended(local) {
             return Flow::Next;
@@ -217,16 +207,14 @@ impl Context<'_> {
     /// Counts the reply that an update is expected to have. Returns whether the batch has to end with it.
     #[inline(never)]
     fn expects_too_much(&mut self, update: &Update) -> bool {
-        self.batch.requests_left > 1
+        self.batch.conditions.requests_left > 1
             && expected_replies::stored_bytes(self.batch.timer.current(), update, &self.server.replica, self.now)
-                .is_some_and(|bytes| self.batch.expected_replies.add(bytes))
+                .is_some_and(|bytes| self.batch.room.expected_replies.add(bytes))
     }
 
     /// Adds an update to the batch. One that was too slow to run at once ends the batch, so that it starts soon.
     #[inline]
     pub(crate) fn join_batch(&mut self, update: Update, route: Route) -> Flow {
-        self.batch.order.waits |=
-            route == Route::AfterOperations || update.traits.contains(Traits::PUSH) && self.batch.has_writes();
         let has_large_replies = self.server.node.memory.limit() > 0 && self.expects_too_much(&update);
         self.batch.push_update_with_reply(update);
         let is_full = has_large_replies || self.server.coordinator.throttle.is_full_batch(self.batch.updates());

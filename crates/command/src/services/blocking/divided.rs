@@ -10,6 +10,7 @@ use ringkv_cluster::coordinator::Outcome;
 
 use crate::data::collections::replies::check_reply_bytes;
 use crate::parse_update;
+use crate::request::batch::conditions::PipelineOrder;
 use crate::request::updates;
 use crate::server::Server;
 
@@ -60,7 +61,7 @@ pub(super) async fn each_alone(
         Err(error) => return vec![Attempt::NotDone(reply::encoded_error(&error).into())],
     };
     if command.writes() {
-        return updates::run_batch(server, each, false).await.into_iter().map(Attempt::from).collect();
+        return updates::run_batch(server, each, PipelineOrder::ByKey).await.into_iter().map(Attempt::from).collect();
     }
     let keys: Vec<_> = each.iter().map(|query| query.keys[0].clone()).collect();
     let outcomes: Vec<_> = match server.coordinator.read_all(quorum, &keys).await {

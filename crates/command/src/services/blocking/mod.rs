@@ -33,7 +33,7 @@ pub use command::BlockingCommand;
 pub(crate) use messages::serve_peer;
 pub use pipelined::may_follow_blocking;
 pub(crate) use pipelined::try_in_batch;
-pub use precedence::let_blocked_clients_go_first;
+pub(crate) use precedence::let_blocked_clients_go_first;
 pub use wait::serve_blocking;
 pub use waking::wake_clients;
 
@@ -53,7 +53,7 @@ impl Context<'_> {
             // The replies before it must not wait with it.
             None if !self.batch.is_empty() => Flow::Barrier,
             None => {
-                command.is_strict = self.batch.is_strict;
+                command.is_strict = self.batch.conditions.reads_strictly;
                 Flow::Block(Box::new(command))
             }
         })

@@ -25,8 +25,8 @@ const PIPELINE_MIN: usize = 4;
 /// Adds a command to the batch, if that may save round trips.
 pub(crate) fn try_in_batch(context: &mut Context<'_>, command: &BlockingCommand) -> Option<Flow> {
     let Context { server, batch, .. } = context;
-    let is_in_pipeline = batch.is_empty() || batch.order.goes_on;
-    if batch.take_was_taken_back() || batch.requests_left < PIPELINE_MIN || !is_in_pipeline {
+    let is_in_pipeline = batch.is_empty() || batch.has_pending();
+    if batch.take_was_taken_back() || batch.conditions.requests_left < PIPELINE_MIN || !is_in_pipeline {
         return None;
     }
     let (positions, slots) = (command.spec.key_positions(&command.words), command.slots());
@@ -41,7 +41,7 @@ pub(crate) fn try_in_batch(context: &mut Context<'_>, command: &BlockingCommand)
     update.traits.set(Traits::BLOCKS, command.waits());
     update.traits.set(Traits::DIVIDED, command.is_divided(&context.server.coordinator));
     context.batch.begin_tentative();
-    if context.join_batch(update, Route::AfterOperations) == Flow::Yield
+    if context.join_batch(update, Route::WithBatch) == Flow::Yield
         || !command.writes() && context.count_large_reply() == Flow::Yield
     {
         context.batch.close_tentative();

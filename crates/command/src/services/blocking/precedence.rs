@@ -109,7 +109,7 @@ fn is_refused(server: &Server, command: &BlockingCommand) -> bool {
 }
 
 /// Waits until the blocked clients are served whose elements these updates of a batch might take, for `request_timeout` at most.
-pub async fn let_blocked_clients_go_first(server: &Server, updates: &[Update], is_strict: bool) {
+pub(crate) async fn let_blocked_clients_go_first(server: &Server, updates: &[Update], is_strict: bool) {
     let mut keys = keys_at_risk(updates, |key| server.clients.blocked.keys.contains(key));
     // With R = 1, this node's own copy is taken to be current.
     keys.retain(|key| is_strict || !is_empty_here(server, key));

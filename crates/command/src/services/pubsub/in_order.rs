@@ -2,7 +2,7 @@
 //!
 //! Mostly they all leave from this node when the writes and updates of the batch have ended. But an update may publish, too, and
 //! does so at its proposer. So each message that comes before such an update travels with it, and all updates form one chain.
-//! For a strict connection that holds for every update, since none may take effect before the messages that it follows.
+//! Where a pipeline keeps its whole order, that holds for every update, since none may take effect before the messages that it follows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,22 +19,26 @@ use ringkv_peer::UpdateResult;
 
 use crate::catalog::spec::CommandId;
 use crate::request::batch::RequestBatch;
+use crate::request::batch::conditions::PipelineOrder;
 use crate::request::batch::messages::QueuedMessage;
 use crate::request::updates;
 use crate::server::Server;
 use crate::services::scripting::subscribers;
 
 /// How many of the queued messages have to travel with these updates of their batch.
-pub fn messages_with_updates(server: &Server, batch: &RequestBatch, updates: &[Update]) -> usize {
+pub(crate) fn messages_with_updates(server: &Server, batch: &RequestBatch, updates: &[Update]) -> usize {
+    if batch.messages.queued.is_empty() {
+        return 0;
+    }
     let all_carry = server.node.subscriptions.events.active().is_some()
-        || batch.is_strict && !is_on(Mutation::WriteOvertakesMessage);
+        || batch.conditions.order == PipelineOrder::Total && !is_on(Mutation::WriteOvertakesMessage);
     let last_carrier = updates.iter().rposition(|update| all_carry || update.action.has_script());
     let travels = |message: &QueuedMessage| message.place.is_some() || Some(message.position) <= last_carrier;
-    batch.messages.iter().rposition(travels).map_or(0, |last| last + 1)
+    batch.messages.queued.iter().rposition(travels).map_or(0, |last| last + 1)
 }
 
 /// Carries out the updates of a batch with its first `count` messages, once its reads and plain writes have ended.
-pub fn run_with_messages<'a>(
+pub(crate) fn run_with_messages<'a>(
     server: &'a Server,
     batch: &'a mut RequestBatch,
     updates: Vec<Update>,
@@ -42,7 +46,7 @@ pub fn run_with_messages<'a>(
 ) -> BoxedFuture<'a, Vec<UpdateResult>> {
     Box::pin(async move {
         let coordinator = &*server.coordinator;
-        let messages: Vec<_> = batch.messages.drain(..count).collect();
+        let messages: Vec<_> = batch.messages.queued.drain(..count).collect();
         // What has left this node must not be overtaken by the messages of another one.
         batch.count_receivers(coordinator).await;
         if messages.iter().any(|message| message.follows_writes && message.place.is_none()) {
@@ -70,11 +74,11 @@ pub fn run_with_messages<'a>(
                 (Some(_), _) => {}
                 // A message needs no quorum.
                 (None, UpdateResult::NotDone { .. }) => {
-                    batch.receiver_counts.push_back(coordinator.publish(message.as_message()).await);
+                    batch.messages.receiver_counts.push_back(coordinator.publish(message.as_message()).await);
                 }
                 (None, result) => {
                     let at_proposer = || Some(count_of(split_array(result.bytes())?.first()?)? as u64);
-                    batch.receiver_counts.push_back(count.or_else(at_proposer).unwrap_or(0));
+                    batch.messages.receiver_counts.push_back(count.or_else(at_proposer).unwrap_or(0));
                 }
             }
         }
@@ -132,10 +136,10 @@ fn with_counts(whole: &[u8], counts: &[(usize, u64)]) -> Option<Bytes> {
 }
 
 /// Sends the messages that are left when the updates of the batch have ended.
-pub async fn publish_rest(server: &Server, batch: &mut RequestBatch) {
+pub(crate) async fn publish_rest(server: &Server, batch: &mut RequestBatch) {
     wait_for_earlier_updates(server, None, batch).await;
-    for message in std::mem::take(&mut batch.messages) {
-        batch.publishes.push(server.coordinator.start_publish(message.as_message()));
+    for message in std::mem::take(&mut batch.messages.queued) {
+        batch.messages.sent.push(server.coordinator.start_publish(message.as_message()));
     }
 }
 

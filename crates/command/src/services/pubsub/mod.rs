@@ -141,7 +141,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
     let (coordinator, message) = (&context.server.coordinator, Message { is_sharded, channel, payload });
     // Earlier batches have waited for the disk. Within this one, only a transaction or a single copy has been written by now.
-    let may_follow_write = context.batch.is_within_exec
+    let may_follow_write = context.batch.conditions.is_within_exec
         || coordinator.replica.topology.quorum.replicas == 1 && !context.batch.out.is_empty();
     let pending =
         if may_follow_write { coordinator.start_publish(message) } else { coordinator.start_publish_at_once(message) };
@@ -201,7 +201,7 @@ fn check_room(context: &Context<'_>) -> Result<(), CommandError> {
 
 fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Result<Flow, CommandError> {
     // It must not get the messages that its client has published before.
-    if context.batch.has_messages() {
+    if !context.batch.messages.queued.is_empty() {
         return Ok(Flow::Barrier);
     }
     check_room(context)?;

@@ -28,7 +28,7 @@ pub async fn append_messages(client: &Client, state: &SessionState, batch: &mut 
 
 fn write_taken(client: &Client, state: &SessionState, batch: &mut RequestBatch, take: fn(&MessageFeed) -> Vec<Bytes>) {
     if gets_replies(state)
-        && !batch.is_within_exec
+        && !batch.conditions.is_within_exec
         && let Some(feed) = client.inbox.feed()
     {
         for message in take(&feed) {

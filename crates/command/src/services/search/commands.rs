@@ -23,6 +23,7 @@ use super::{cursor_ids, cursors, follower, info, paging, remote};
 use crate::admin::acl;
 use crate::catalog::spec::{Access, CommandId};
 use crate::errors::CommandError;
+use crate::request::batch::conditions::PipelineOrder;
 use crate::request::batch::joined::{JoinedCommand, SearchRequest};
 use crate::request::context::{Context, Flow};
 use crate::request::deferred::{DeferredContext, infallible};
@@ -48,8 +49,8 @@ pub(crate) fn dispatch(context: &mut Context<'_>, id: CommandId) -> Result<Flow,
         if let Some(joined) = &mut context.batch.joined {
             joined.arguments += SEARCH_ARGUMENTS.saturating_sub(request.len());
         }
-        let ends_batch =
-            context.server.node.memory.limit() > 0 && context.batch.expected_searches.get_or_insert_default().add(0);
+        let ends_batch = context.server.node.memory.limit() > 0
+            && context.batch.room.expected_searches.get_or_insert_default().add(0);
         return Ok(if ends_batch { Flow::Yield } else { Flow::Next });
     } else if id == CommandId::FtCreate && context.state.database != Database::DEFAULT {
         return Err(CommandError::text("Cannot create index on db != 0"));
@@ -218,7 +219,7 @@ async fn delete_documents(server: &Server, gathering: &mut Gathering<'_>) -> Res
                 traits: Traits::empty(),
                 ..updates::deletion(Slot::of_key(&key), key, Protocol::Resp2)
             };
-            let results = updates::run_batch(server, keys.map(delete).collect(), false).await;
+            let results = updates::run_batch(server, keys.map(delete).collect(), PipelineOrder::ByKey).await;
             if let Some(failed) = results.into_iter().find(|result| !matches!(result, UpdateResult::Done { .. })) {
                 return Err(Unserved::Error(failed.into()));
             }

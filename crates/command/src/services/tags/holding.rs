@@ -49,8 +49,8 @@ fn is_held(server: &Server, hold: Hold, spec: &CommandSpec, words: &[impl AsRef<
 pub(crate) fn hold_back(context: &mut Context<'_>, spec: &CommandSpec) -> Option<Flow> {
     let Context { server, request, resume_at, .. } = *context;
     // A connection may have become that of a peer within this batch.
-    let has_keys = resume_at > 0 || context.batch.is_qualified || context.state.peer.is_some();
-    let hold = context.batch.hold.filter(|_| !has_keys)?;
+    let has_keys = resume_at > 0 || context.batch.unfinished.is_qualified || context.state.peer.is_some();
+    let hold = context.batch.conditions.hold.filter(|_| !has_keys)?;
     let is_queued_held =
         |words: Vec<&[u8]>| table::resolve(words.iter().copied()).is_ok_and(|spec| is_held(server, hold, spec, &words));
     let has_to_wait = match &context.state.transaction {
@@ -63,7 +63,7 @@ pub(crate) fn hold_back(context: &mut Context<'_>, spec: &CommandSpec) -> Option
         return None;
     }
     let Some(error) = refusal(server) else {
-        context.batch.is_held = true;
+        context.batch.conditions.is_held = true;
         return Some(Flow::Barrier);
     };
     if context.state.transaction.take().is_some() {

@@ -127,7 +127,7 @@ impl Context<'_> {
         if tagging.changes != transaction.tag_changes && !is_on(Mutation::QueueKeepsFormerKeys) {
             transaction.queue.requalify(&tagging.rules);
         }
-        if self.batch.checks_writes
+        if self.batch.conditions.checks_each_command
             && let Some(refusal) = standby::refusal(self.server, self.state)
                 .or_else(|| self.server.node.history.is_kept_out().then_some(KEPT_OUT))
                 .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(self.server, &args)))

@@ -185,7 +185,7 @@ async fn serve_alone(
         return reply::encoded_error(&CommandError::MonitorInTransaction);
     }
     let (mut batch, mut resume_at) = (RequestBatch::default(), 0);
-    batch.is_within_exec = true;
+    batch.conditions.is_within_exec = true;
     // A message waits for the updates before it.
     batch.recent_updates = std::mem::take(&mut session_batch.recent_updates);
     let deferred = loop {
@@ -211,7 +211,7 @@ async fn serve_alone(
         }
     };
     if batch.has_pending() {
-        let replies = updates::run_batch(server, batch.take_updates().0, false).await;
+        let replies = updates::run_batch(server, batch.take_stages(state.quorum).updates, batch.conditions.order).await;
         batch.count_receivers(&server.coordinator).await;
         serve_joined(server, client, state, &mut batch).await;
         batch.finish(Outcomes::new(), replies);

@@ -149,7 +149,7 @@ fn a_transaction_is_one_update_of_the_batch_whatever_its_slots() {
         }
         let mut batch = RequestBatch::default();
         let flow = bench.dispatch_first(&request("EXEC"), &mut batch);
-        (flow, batch.take_updates().0)
+        (flow, batch.take_stages(bench.state.quorum).updates)
     };
     let (flow, updates) = exec(&["MULTI", "SET {a}1 x", "GET {a}2"]);
     assert_eq!((flow, updates.len()), (Flow::Next, 1));

@@ -1,0 +1,69 @@
+//! What holds for all commands of a batch. It is looked up once, so that no command has to.
+
+use ringkv_base::time::UnixMs;
+use ringkv_cluster::node::membership::Hold;
+
+use crate::admin::client::state::SessionState;
+use crate::server::Server;
+
+/// Which commands of a pipeline take effect in the order in which they were sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum PipelineOrder {
+    /// Those that have a key in common. It is the order of a cluster whose quorums allow no transaction across nodes.
+    /// A single node has it too, since it runs each command during dispatch, and so needs no rule.
+    #[default]
+    ByKey,
+    /// All of them.
+    Total,
+}
+
+/// The state of the node and the connection at the beginning of a batch.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub struct Conditions {
+    /// Whether each command has to be checked, because the node refuses some commands or publishes keyspace events.
+    pub(crate) checks_each_command: bool,
+    /// Whether the plain writes of some slots have to be updates, because they have just met other writes.
+    pub(crate) has_contended_slots: bool,
+    /// Which commands of the batch keep their order.
+    pub(crate) order: PipelineOrder,
+    /// Whether reads see every acknowledged write, and are of one moment. The operations are then all reads, or all writes.
+    pub reads_strictly: bool,
+    /// Whether the reply of the batch becomes an element of the reply to EXEC, among which no message may stand.
+    pub(crate) is_within_exec: bool,
+    /// How many requests had been decoded and not served when the batch began.
+    pub requests_left: usize,
+    /// Which requests have to wait for a change of the rules for hash tags.
+    pub hold: Option<Hold>,
+    /// Whether the batch has ended at a request that `hold` names.
+    pub is_held: bool,
+}
+
+impl Conditions {
+    /// Looks up the conditions of a batch that begins `now`.
+    #[inline]
+    pub(super) fn look_up(&mut self, server: &Server, state: &SessionState, now: UnixMs) {
+        let Server { node, coordinator, runtime_config, .. } = server;
+        self.follow_quorums(server, state);
+        self.checks_each_command = node.refuses_writes()
+            | node.history.is_kept_out()
+            | node.subscriptions.events.active().is_some()
+            | runtime_config.restore_lock.is_held()
+            | state.restore_lease.is_some();
+        self.has_contended_slots = coordinator.contended_slots.has_any(now);
+    }
+
+    /// Looks up how the commands of a connection are ordered and read. That changes with its quorums.
+    #[inline]
+    pub(crate) fn follow_quorums(&mut self, server: &Server, state: &SessionState) {
+        let topology = &server.replica.topology;
+        if topology.is_unreplicated() {
+            return;
+        }
+        // After a change, a single node serves its clients as a cluster does. They still expect the order of one Redis.
+        let is_single = state.quorum.replicas == 1 && topology.is_fully_replicated();
+        let has_transactions = is_single || topology.quorum.keeps_ledgers();
+        self.order = if has_transactions { PipelineOrder::Total } else { PipelineOrder::ByKey };
+        self.reads_strictly = is_single || state.is_strict();
+    }
+}
