@@ -15,8 +15,6 @@ const SEEDS: u64 = 1_000;
 const HARMS_TO_BYSTANDERS: [Mutation; 3] =
     [Mutation::ClaimHasOtherKeys, Mutation::RepliesPushOutEntries, Mutation::AnyProgressExtendsDeadline];
 
-const LOSSES_IN_POWER_CUTS: [Mutation; 2] = [Mutation::FormerKeyGoesBeforeSync, Mutation::MovesEndBeforeSync];
-
 /// The themes that are about a rule, by words of their names.
 #[expect(clippy::too_many_lines, reason = "it is a table with a row for each mutation")]
 fn themes_of(mutation: Mutation) -> &'static [&'static str] {
@@ -278,7 +276,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
 fn search_of(mutation: Mutation) -> Search {
     if HARMS_TO_BYSTANDERS.contains(&mutation) {
         Search::HeavyNeighbours
-    } else if LOSSES_IN_POWER_CUTS.contains(&mutation) {
+    } else if mutation == Mutation::MovesEndBeforeSync {
         Search::PowerCuts
     } else if themes_of(mutation).is_empty() {
         Search::Combinations(None)
@@ -326,12 +324,6 @@ fn seeds_catch_the_mutations_of_faulty_links_and_of_bystanders() {
     use Mutation::{BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing};
     assert_seeds_catch(&[BrokenLinksAreIgnored, KeysAreNotPolled, ResetLinkIsDown, ResetRepeatsNothing]);
     assert_seeds_catch(&HARMS_TO_BYSTANDERS);
-}
-
-/// Nor has this one. `scripts/mutations.sh` tries the other rule of its search.
-#[test]
-fn power_cuts_catch_a_former_key_that_goes_too_early() {
-    assert_seeds_catch(&[Mutation::FormerKeyGoesBeforeSync]);
 }
 
 fn assert_seeds_catch(mutations: &[Mutation]) {

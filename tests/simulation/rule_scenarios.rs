@@ -24,6 +24,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         }
         Mutation::OnlyFirstReplicaMoves => Some(keys_move_although_their_first_replica_hangs),
         Mutation::SlowMoverIsOvertaken => Some(each_key_is_moved_once_although_the_moves_are_slow),
+        Mutation::FormerKeyGoesBeforeSync => Some(a_former_key_stays_until_its_copy_is_synced),
         Mutation::ScriptDeletesFormerKey => Some(a_script_leaves_the_only_durable_copy_of_a_moving_key),
         _ => None,
     }
@@ -195,6 +196,24 @@ async fn a_change_goes_on_after_all_nodes_have_lost_their_power() {
         assert_all_exist(&cluster, 0).await;
         assert_eq!(ask(&mut cluster.connect(0), "DBSIZE").await, format!(":{KEYS}"));
     }
+}
+
+/// On three nodes the copy takes one round, so it is acknowledged without a sync.
+#[tokio::test(start_paused = true)]
+async fn a_former_key_stays_until_its_copy_is_synced() {
+    let cluster = filled(Setup { disks: Some(AppendFsync::EverySec), ..Setup::new(3, (3, 2, 2)) }).await;
+    cluster.sleep_ms(1_100).await;
+    until_switch(&cluster).await;
+    let has_copies = |cluster: &TestCluster| cluster.node(0).replica().store.counts().live_keys > KEYS;
+    cluster.wait_until("node 0 has a copy", has_copies).await;
+    cluster.indices().for_each(|node| cluster.set_sync_hangs(node, true));
+    cluster.sleep_ms(cluster.config.request_timeout_ms).await;
+    let deleted = (0..KEYS).filter(|number| cluster.value_at(0, &format!("a:{number}")).is_none());
+    assert_eq!(deleted.count(), 0);
+
+    cluster.indices().for_each(|node| cluster.set_sync_hangs(node, false));
+    cluster.until_stable().await;
+    assert_all_exist(&cluster, 0).await;
 }
 
 /// The disks of the tag's replicas stall, and those of the other nodes go on.
