@@ -12,6 +12,7 @@ use ringkv_base::memory::growth::MINOR_GROWTH_BYTES;
 use ringkv_base::memory::job::{self, Halt, NO_ROOM};
 use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_base::ring::Slot;
+use ringkv_base::time::UnixMs;
 use ringkv_base::value::limits::COLLECTION_BYTES_MAX;
 use ringkv_base::value::{Value, sharing};
 use ringkv_cluster::coordinator::{Action, Executor, Keys, RunScope, ScriptCall, ScriptMode, StepRef, Traits, Update};
@@ -19,6 +20,7 @@ use ringkv_cluster::handler::{Change, Interruption, UpdateContext};
 
 use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::catalog::table;
+use crate::data::key::expiry::parse_set_options;
 use crate::data::key::read_query;
 use crate::errors::{CommandError, OUT_OF_MEMORY};
 use crate::request::reserve;
@@ -66,7 +68,7 @@ impl Executor for Commands {
         if spec.handler.is_none() && spec.read.is_none() || keys.is_empty() {
             return Err(CommandError::unknown_command(&words[0], []).to_string());
         }
-        let traits = traits_of(spec, &keys);
+        let traits = traits_of(spec, words, &keys);
         Ok((keys, traits))
     }
 
@@ -147,14 +149,25 @@ fn end_halted_run(halt: Halt, reply_at: usize, update: &mut UpdateContext<'_>) {
     }
 }
 
-/// The traits of a command with these keys.
+/// Whether a command writes a string whatever its key holds.
 #[inline]
-pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
+fn overwrites_blindly(spec: &CommandSpec, words: &[Bytes]) -> bool {
+    match spec.id {
+        CommandId::SetEx | CommandId::PSetEx => true,
+        CommandId::Set => parse_set_options(words.iter().skip(3).map(|word| &**word), UnixMs(0))
+            .is_ok_and(|options| !options.needs_current_value()),
+        _ => false,
+    }
+}
+
+/// The traits of a command with these words and keys.
+#[inline]
+pub(super) fn traits_of(spec: &CommandSpec, words: &[Bytes], keys: &[Bytes]) -> Traits {
     let mut traits = Traits::empty();
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);
     traits.set(Traits::IN_PLACE, spec.in_place);
     traits.set(Traits::PUSH, spec.pushes());
-    traits.set(Traits::IGNORES_VALUES, spec.ignores_values());
+    traits.set(Traits::IGNORES_VALUES, spec.ignores_values() || overwrites_blindly(spec, words));
     // Within one slot, these commands take more keys than a transaction can have.
     if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
         traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));

@@ -31,8 +31,9 @@ impl Context<'_> {
     pub(crate) fn to_update(&self, spec: &CommandSpec, slot: Slot, positions: &[usize]) -> Update {
         let request = self.request;
         let keys: Keys = positions.iter().map(|&position| request.bytes(position)).collect();
-        let action = Action::Command((0..request.len()).map(|index| request.bytes(index)).collect());
-        Update { slot, traits: traits_of(spec, &keys), keys, action, protocol: self.state.protocol }
+        let words: Vec<_> = (0..request.len()).map(|index| request.bytes(index)).collect();
+        let traits = traits_of(spec, &words, &keys);
+        Update { slot, keys, action: Action::Command(words), traits, protocol: self.state.protocol }
     }
 
     /// The route of an update whose first key has `slot`. It uses these `slots`, or any if they are not known.
