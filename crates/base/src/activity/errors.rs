@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 pub const OTHER_CODE: &str = "OTHER";
 
 /// The codes of the server's own errors.
-const SERVER_CODES: [&str; 26] = [
+const SERVER_CODES: [&str; 27] = [
     "BUSY",
     "BUSYGROUP",
     "BUSYKEY",
+    "CLUSTERDOWN",
     "CROSSSLOT",
     "DENIED",
     "ERR",
