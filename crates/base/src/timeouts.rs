@@ -59,8 +59,8 @@ const _: () = {
 /// How long the connection of a restore may write after it has shown its token. The tool waits longer for a node that hangs.
 pub const RESTORE_LEASE: Duration = Duration::from_secs(30);
 
-/// How often the members of a cluster that has grown from one node dial that node while nothing listens at its address.
+/// How often members dial the node from which their cluster has grown, while nothing listens at its address.
 pub const FOUNDER_DIAL_INTERVAL: Duration = Duration::from_millis(25);
-/// For how long the clients of a single node wait when it starts with a new directory. It may be such a node with a new disk, which
-/// it can learn only from the dial of a member.
+/// For how long the clients of a single node wait when it starts with a new directory. A cluster may have grown from
+/// this node before it lost its disk, and it can learn that only from the dial of a member.
 pub const NEW_DIRECTORY_PAUSE: Duration = FOUNDER_DIAL_INTERVAL.saturating_mul(4);

@@ -199,7 +199,7 @@ impl Journal {
         self.required.fetch_max(self.appended(), Ordering::SeqCst);
     }
 
-    /// The same after a step of a transaction whose next step relies on other disks than this one.
+    /// Makes replies wait for the sync of a transaction's step, because its next step relies on other disks.
     pub(crate) fn require_sync_of_step(&self) {
         if !is_on(Mutation::StepOfTransactionIsNotSynced) {
             self.require_sync();

@@ -9,11 +9,11 @@ use crate::server::Server;
 /// Which commands of a pipeline take effect in the order in which they were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum PipelineOrder {
-    /// Those that have a key in common. It is the order of a cluster whose quorums allow no transaction across nodes.
-    /// A single node has it too, since it runs each command during dispatch, and so needs no rule.
+    /// Commands keep their order if they have a key in common. A cluster has this order if its quorums allow no
+    /// transaction across nodes. A single node needs no stricter rule, since it runs each command during dispatch.
     #[default]
     ByKey,
-    /// All of them.
+    /// All commands keep their order.
     Total,
 }
 
