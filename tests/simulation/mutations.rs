@@ -216,6 +216,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::WriteOvertakesMessage
         | Mutation::SeriesGoesOnBehindWaiter
         | Mutation::CommandOvertakesWaiters
+        | Mutation::PipelineOvertakesWaiters
+        | Mutation::ScriptOvertakesWaiters
+        | Mutation::RemovalOvertakesReaders
         | Mutation::NewcomerOvertakesWaiters
         | Mutation::AllDeadNodesCount
         | Mutation::TombstoneGoesBeforeLedger
@@ -228,8 +231,12 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::UnstableKeyIsForgotten
         | Mutation::FailedRoundForgetsNames
         | Mutation::SilentNodeCounts
+        | Mutation::DownloadIsNoSnapshot
         | Mutation::ReturnedNodeCounts => &["sessions with streams and backups"],
-        Mutation::WriteGoesKeyByKey => &["model of writes"],
+        Mutation::WriteGoesKeyByKey
+        | Mutation::LongWriteIsDivided
+        | Mutation::RenameGoesInSteps
+        | Mutation::TransactionIsDivided => &["model of writes"],
         Mutation::UnconfirmedReplicaIsRead => &["model of node reads"],
         Mutation::DistributedWriteIsRead
         | Mutation::VersionIsNotChecked
@@ -256,6 +263,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ShardsAreNotFiltered
         | Mutation::FailedSearcherIsLeftOut
         | Mutation::DefinitionsChangeAtOnce
+        | Mutation::SearchSeesPartOfTransaction
         | Mutation::ExpiredDocumentStays => &["model of searches"],
         Mutation::ListedIntentIsDropped | Mutation::SyncingNodeEndsIntent => &["disks and transfers across power cuts"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],

@@ -535,6 +535,22 @@ mutations! {
     DecliningNodeStaysInSync,
     /// A copy of a value is admitted as if it took no memory, because it shares that of its source.
     CopiesTakeNoRoom,
+    /// A listing or a flush between MULTI and EXEC divides the commands around it into two atomic steps.
+    TransactionIsDivided,
+    /// RENAME copies its value in one step, and deletes the source in another.
+    RenameGoesInSteps,
+    /// A long MSETNX within one slot is not a transaction, so a failure can leave some of its keys written.
+    LongWriteIsDivided,
+    /// The commands behind a push in its pipeline do not wait until the blocked clients are served.
+    PipelineOvertakesWaiters,
+    /// A script takes elements for which clients are blocked.
+    ScriptOvertakesWaiters,
+    /// XDEL, XTRIM and DEL remove a stream's new entry before its blocked readers have it.
+    RemovalOvertakesReaders,
+    /// A search sees the changes of an index as soon as they are read, so it may see a part of a transaction.
+    SearchSeesPartOfTransaction,
+    /// SYNC reads each key as it is then, and not as it was at one moment.
+    DownloadIsNoSnapshot,
 }
 
 /// Whether this build can break rules. Otherwise the compiler removes every check, but the lints still see the code.
