@@ -53,6 +53,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         crate::round_trips::scenario_of,
         crate::search_scenarios::scenario_of,
         crate::watch_scenarios::scenario_of,
+        crate::exec_scenarios::scenario_of,
         crate::rule_scenarios::scenario_of,
     ];
     if let Some(scenario) = finders.iter().find_map(|scenario_of| scenario_of(rule)) {

@@ -25,6 +25,7 @@ mod declining_scenarios;
 mod disk_scenarios;
 mod distant_nodes;
 mod exclusion_scenarios;
+mod exec_scenarios;
 mod fault_injector;
 mod field_scenarios;
 mod fixed_scenarios;

@@ -74,6 +74,7 @@ const TRANSACTIONS: &[&str] = &[
     "MULTI GET $a, SET $b $v",
     "MULTI MGET $a $b, DEL $a, APPEND $b $v",
     "MULTI GET $a, GET $b",
+    "MULTI SET $a $v, DBSIZE, SET $b $v",
     "WATCH $a; GET $a; MULTI SET $b $v",
     "WATCH $a; WATCH $b; MULTI APPEND $a $v",
     "WATCH $a; MULTI GET $b",
@@ -141,7 +142,7 @@ impl CommandMix {
 }
 
 impl Generator<'_> {
-    /// So many commands for one connection. Templates are often repeated, which makes runs.
+    /// So many commands for one connection. Templates are often repeated, as in the pipelines of applications.
     pub(super) fn draw(&mut self, count: usize) -> Vec<Command> {
         let mut commands = Vec::new();
         while commands.len() < count {

@@ -124,7 +124,7 @@ impl Call {
     pub(super) fn may_write(&self) -> bool {
         !matches!(
             self.name(),
-            "GET" | "MGET" | "STRLEN" | "EXISTS" | "HGET" | "HGETALL" | "SUNION" | "LRANGE" | "WATCH"
+            "GET" | "MGET" | "STRLEN" | "EXISTS" | "HGET" | "HGETALL" | "SUNION" | "LRANGE" | "DBSIZE" | "WATCH"
         )
     }
 
@@ -140,7 +140,7 @@ impl Call {
             "MSET" | "MSETNX" => (arguments.len(), 2),
             "RENAME" | "COPY" | "LMOVE" => (2, 1),
             "BLPOP" => (arguments.len() - 1, 1),
-            "PUBLISH" => (0, 1),
+            "PUBLISH" | "DBSIZE" => (0, 1),
             _ => (1, 1),
         };
         arguments[..end].iter().step_by(step).map(String::as_str)

@@ -70,6 +70,7 @@ impl Redis {
                 Reply::Unordered(members.into_iter().map(|member| vec![Reply::text(member)]).collect())
             }
             ["LRANGE", key, "0", "-1"] => Reply::Array(self.value(key).iter().cloned().map(Reply::Text).collect()),
+            ["DBSIZE"] => Reply::Any,
             ["WATCH", _] => Reply::text("OK"),
             _ => panic!("the model lacks {words:?}"),
         }

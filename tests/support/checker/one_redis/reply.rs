@@ -11,6 +11,8 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
     /// The model expects an array of these groups, which are sorted and of one length, in any order.
     Unordered(Vec<Vec<Reply>>),
+    /// The model expects nothing, since the reply depends on the keys of other histories.
+    Any,
 }
 
 /// What a client knows of its command.
@@ -39,6 +41,7 @@ impl Reply {
                 groups.sort();
                 *expected == groups
             }
+            (Self::Any, _) => true,
             _ => self == actual,
         }
     }
@@ -74,6 +77,7 @@ impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nil => f.write_str("nil"),
+            Self::Any => f.write_str("anything"),
             Self::Integer(number) => write!(f, "{number}"),
             Self::Text(text) => f.write_str(text),
             Self::Error(text) => write!(f, "-{text}"),

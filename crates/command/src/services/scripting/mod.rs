@@ -48,7 +48,7 @@ use functions::FUNCTION_NOT_FOUND;
 const DIGESTS_AT_ONCE: usize = 256;
 
 pub(crate) use load::valid_sources;
-pub(crate) use run::{apply, execute};
+pub(crate) use run::{apply, execute, is_flush_mode};
 
 /// A change of the script caches of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -228,6 +228,22 @@ fn prepare(
     let permissions = state.login.limits().map(|limits| limits.encode().into());
     let origin = Some(ScriptOrigin { node: server.replica.number, is_monitored: server.metrics.monitors.any() });
     Ok(ScriptCall { code, digest, mode, permissions, seed: fastrand::u32(..), database, key_count, words, origin })
+}
+
+/// The call of a script that only passes on this command of a transaction, and its reply. The command's permissions
+/// were checked when it was queued, and it adds no data, so it may run while memory is full.
+pub(crate) fn call_of_command(database: Database, words: &[Bytes]) -> ScriptCall {
+    ScriptCall {
+        code: ScriptCode::Text(Bytes::from_static(b"return redis.pcall(unpack(ARGV))")),
+        digest: None,
+        mode: ScriptMode::MemoryFull,
+        permissions: None,
+        seed: fastrand::u32(..),
+        database,
+        key_count: 0,
+        words: words.to_vec(),
+        origin: None,
+    }
 }
 
 fn parse_key_count(word: &[u8], words: usize) -> Result<usize, CommandError> {

@@ -196,8 +196,9 @@ fn named_command(words: &[&[u8]]) -> Option<&'static CommandSpec> {
 }
 
 /// Whether the arguments of a flush are ASYNC, SYNC or none.
-fn is_flush_mode(args: &[&[u8]]) -> bool {
-    args.len() <= 1 && args.iter().all(|word| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync"))
+pub(crate) fn is_flush_mode(args: &[impl AsRef<[u8]>]) -> bool {
+    let is_mode = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
+    args.len() <= 1 && args.iter().all(|word| is_mode(word.as_ref()))
 }
 
 impl CommandHost for ScriptHost<'_, '_> {

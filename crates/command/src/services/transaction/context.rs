@@ -103,6 +103,8 @@ pub(crate) struct TransactionContext<'a> {
     are_copies_complete: Option<bool>,
     has_asked_for_subscribers: bool,
     interruption: Option<Interruption>,
+    /// Why a flush could not list all its keys. The whole update fails then, since no later step may find them.
+    flush_error: Option<CommandError>,
     /// How many keys its commands have read that had no value, and how many that had one.
     pub(crate) lookups: [u64; 2],
     /// As [`UpdateContext::shared_bytes`].
@@ -153,6 +155,7 @@ impl<'a> TransactionContext<'a> {
             are_copies_complete: None,
             has_asked_for_subscribers: false,
             interruption: None,
+            flush_error: None,
             lookups: [0; 2],
             shared_bytes: 0,
             streams: None,
@@ -265,7 +268,7 @@ impl<'a> TransactionContext<'a> {
     ///
     /// # Errors
     /// Its scripts have used up all the time that they can get, or were killed; or it does not fit into `maxmemory`; or too
-    /// few replicas can log its changes.
+    /// few replicas can log its changes; or a flush has failed.
     pub(crate) fn finish(mut self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
         if (self.growth.is_some() || self.growth_max > 0) && !self.is_stopped() {
             Need { bytes: update.pending_bytes, growth: update.growth } = self.reserve_changes();
@@ -333,6 +336,9 @@ impl<'a> TransactionContext<'a> {
         }
         let is_stopped = self.is_stopped();
         if let Some(scope) = self.scope.filter(|_| !is_stopped) {
+            if let Some(error) = &self.flush_error {
+                return Err(error.clone());
+            }
             let changed = self.keys.all.iter().filter(|key| key.change.is_some()).map(|key| Slot::of_key(key.name()));
             scope.node.persistence.check_logs_for_update(changed).map_err(CommandError::text)?;
         }

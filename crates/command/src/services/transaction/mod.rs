@@ -3,8 +3,10 @@
 //! Between MULTI and EXEC a connection's commands are only queued (`queue.rs`). EXEC makes one update of them, with
 //! the versions of the watched keys (`update.rs`), and the engine makes that atomic as
 //! it does INCR. Where the update is computed, a `TransactionContext` carries out the commands one after the other
-//! (`context.rs`). Commands that need the client's node are served beside the update (`run.rs`).
+//! (`context.rs`). Commands that need the client's node are served before or after the update (`arrangement.rs`,
+//! `run.rs`).
 
+mod arrangement;
 pub(crate) mod context;
 mod messages;
 mod queue;
@@ -108,8 +110,9 @@ impl Context<'_> {
         Ok(Flow::Next)
     }
 
-    /// EXEC. Unless it is one update, whose scripts this node has, it runs on its own.
+    /// EXEC. Mostly the transaction becomes one update of the batch. If it needs more than that, it runs on its own.
     pub(crate) fn exec(&mut self) -> Result<Flow, CommandError> {
+        let server = self.server;
         let Some(transaction) = &self.state.transaction else { return Err(CommandError::ExecWithoutMulti) };
         if transaction.has_failed {
             self.state.transaction = None;
@@ -119,8 +122,12 @@ impl Context<'_> {
         if self.may_have_to_wait() {
             return Ok(Flow::Barrier);
         }
-        let (mut transaction, mut watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
-        let tagging = &self.server.replica.topology.tagging;
+
+        // The transaction ends here, whatever its outcome. The rules for hash tags and the node's state may have
+        // changed since its commands were queued.
+        let mut transaction = *self.state.transaction.take().unwrap_or_default();
+        let mut watched = self.state.unwatch();
+        let tagging = &server.replica.topology.tagging;
         if tagging.changes > 0 {
             watch::fail_misplaced(&mut watched, &tagging.rules);
         }
@@ -128,45 +135,52 @@ impl Context<'_> {
             transaction.queue.requalify(&tagging.rules);
         }
         if self.batch.conditions.checks_each_command
-            && let Some(refusal) = standby::refusal(self.server, self.state)
-                .or_else(|| self.server.node.history.is_kept_out().then_some(KEPT_OUT))
-                .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(self.server, &args)))
+            && let Some(refusal) = standby::refusal(server, self.state)
+                .or_else(|| server.node.history.is_kept_out().then_some(KEPT_OUT))
+                .or_else(|| transaction.queue.iter().find_map(|args| refusal_of(server, &args)))
         {
             return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {refusal}")));
         }
         // Without keys there are no writes whose order the messages have to keep.
-        if transaction.first_key.is_some() || transaction.queue.has_scripts {
+        if transaction.may_use_keys() {
             transaction.queue.move_messages_into_update();
         }
-        self.state.transaction_key = transaction.first_key;
+        self.state.transaction_key.clone_from(&transaction.first_key);
         self.batch.timer.prefer_exec();
-        let (queue, server) = (transaction.queue, self.server);
-        if queue.has_scripts
-            && let (unknown, sources) = (scripting::unknown_digests(server, queue.digests()), queue.loaded_sources())
-            && !(unknown.is_empty() && sources.is_empty())
-        {
-            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
-                infallible(async move {
-                    scripting::fetch(server, unknown).await;
-                    let sources = scripting::valid_sources(server, sources).await;
-                    let execution = Execution::new(server, state, watched, queue, &sources);
-                    run(server, client, state, execution, batch).await;
-                })
-            }));
+
+        // Scripts that this node lacks have to be fetched first, and those that the transaction loads compiled.
+        let has_scripts = transaction.queue.has_scripts;
+        if has_scripts {
+            let unknown = scripting::unknown_digests(server, transaction.queue.digests());
+            let sources = transaction.queue.loaded_sources();
+            if !unknown.is_empty() || !sources.is_empty() {
+                return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+                    infallible(async move {
+                        scripting::fetch(server, unknown).await;
+                        let sources = scripting::valid_sources(server, sources).await;
+                        let execution = Execution::new(server, state, watched, transaction, &sources);
+                        run(server, client, state, execution, batch).await;
+                    })
+                }));
+            }
         }
-        // A script could return what looks like the placeholder of a streamed reply.
-        let may_stream = !queue.has_scripts;
-        let execution = Execution::new(server, self.state, watched, queue, &[]);
-        // The batch corrects the replies to messages, unless they are made at once or have to be shown to monitors.
-        let batch_counts = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();
-        if !(execution.is_one_update() || execution.has_one_part() && batch_counts()) {
+
+        // A batch can correct the replies to messages, unless it makes them during dispatch or monitors want them.
+        let execution = Execution::new(server, self.state, watched, transaction, &[]);
+        let messages = execution.messages();
+        let batch_counts_subscribers = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();
+        if !execution.is_only_update() || !messages.is_empty() && !batch_counts_subscribers() {
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
                 infallible(run(server, client, state, execution, batch))
             }));
         }
-        let (commands, began) = (execution.commands(), Instant::now());
-        let (messages, updates_before) = (execution.messages(), self.batch.updates().len());
-        let streamed = may_stream.then(|| self.batch.streamed_replies());
+
+        // The update joins the batch, or runs at once. A script could return what looks like the placeholder of a
+        // streamed reply, so a transaction with scripts streams none.
+        let is_long = execution.commands() > COMMANDS_PER_BATCH_MAX;
+        let began = Instant::now();
+        let updates_before = self.batch.updates().len();
+        let streamed = (!has_scripts).then(|| self.batch.streamed_replies());
         let flow = self.submit(execution.into_update(self.state.protocol, streamed));
         if self.batch.updates().len() > updates_before {
             for message in messages {
@@ -174,7 +188,7 @@ impl Context<'_> {
             }
         }
         let ends_turn = self.batch.timer.ends_turn(began.elapsed());
-        Ok(if ends_turn || commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { flow })
+        Ok(if ends_turn || is_long { Flow::Yield } else { flow })
     }
 }
 

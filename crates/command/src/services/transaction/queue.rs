@@ -1,9 +1,4 @@
-//! The commands between MULTI and EXEC, and how EXEC carries them out.
-//!
-//! Nearly every command is about keys, and all of these are one atomic update. Others need the node itself: INFO, or
-//! CLIENT. They neither see nor change what the update does, so they are served after it. But some see or delete all
-//! keys (KEYS, FLUSHALL), or change how the commands behind them are served (HELLO, FUNCTION LOAD). Such a command divides the
-//! transaction into [`Part`]s, one before and one behind it, each of which is atomic.
+//! The commands that wait between MULTI and EXEC.
 
 use std::fmt;
 
@@ -19,38 +14,13 @@ use crate::data::key::qualify::requalify;
 use crate::errors::CommandError;
 use crate::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 
-/// The place of a command relative to the transaction's update.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Placement {
-    /// As a part of the atomic update.
-    InUpdate,
-    /// The same, as a script.
-    Script,
-    /// On its own, after the update.
-    AfterUpdate,
-    /// On its own, between the commands before it and those behind it.
-    BetweenUpdates,
-}
+use super::arrangement::{Arrangement, Command, Role};
 
-impl Placement {
-    fn of(spec: &CommandSpec) -> Self {
-        use CommandId as Id;
-        match spec.id {
-            Id::DbSize | Id::Keys | Id::Scan | Id::RandomKey | Id::FlushAll | Id::FlushDb | Id::Hello => {
-                Self::BetweenUpdates
-            }
-            Id::FunctionDelete | Id::FunctionFlush | Id::FunctionLoad | Id::FunctionRestore => Self::BetweenUpdates,
-            // Within the update, the key of OBJECT IDLETIME would count as read.
-            id if id == Id::ObjectIdleTime || spec.group == Group::Search => Self::BetweenUpdates,
-            _ if is_executable(spec) || spec.flags.contains(Flags::COUNTED_KEYS) => Self::InUpdate,
-            _ => Self::AfterUpdate,
-        }
-    }
-}
-
-/// Whether a command of a transaction is carried out by its update, and not as it is outside.
+/// Whether a command of a transaction is always a step of its update. Some others may join that (`arrangement.rs`).
 pub(crate) fn is_in_update(spec: &CommandSpec) -> bool {
-    Placement::of(spec) == Placement::InUpdate
+    // Within the update, the key of OBJECT IDLETIME would count as read.
+    let needs_node = spec.id == CommandId::ObjectIdleTime || spec.group == Group::Search;
+    !needs_node && (is_executable(spec) || spec.flags.contains(Flags::COUNTED_KEYS))
 }
 
 /// Whether a command publishes a message.
@@ -64,8 +34,9 @@ struct QueuedCommand {
     id: CommandId,
     /// The database that is selected when it runs.
     database: Database,
+    /// How many of the queue's words belong to it.
     words: usize,
-    placement: Placement,
+    is_in_update: bool,
 }
 
 /// Commands that wait for EXEC.
@@ -74,23 +45,12 @@ pub(super) struct QueuedCommands {
     /// The words of all commands, one after the other.
     words: WordList,
     commands: Vec<QueuedCommand>,
+    /// The memory that the words take.
     pub(super) bytes: usize,
+    /// Whether a command runs a script or a function.
     pub(super) has_scripts: bool,
-    /// The scripts that are part of an update, in order, once they are prepared.
-    scripts: Vec<ScriptCall>,
-    /// Whether PUBLISH or SPUBLISH is part of an update.
+    /// Whether PUBLISH or SPUBLISH is a step of the update.
     pub(super) has_messages: bool,
-}
-
-/// Commands that are one atomic update, and those that are served after it. Each has its place among the replies.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct Part {
-    /// The places of the update's commands.
-    pub(super) places: Vec<usize>,
-    /// These commands.
-    pub(super) update: Transaction,
-    /// The places and words of the commands that follow.
-    pub(super) others: Vec<(usize, Vec<Bytes>)>,
 }
 
 impl QueuedCommands {
@@ -124,7 +84,7 @@ impl QueuedCommands {
             id: spec.id,
             database,
             words: request.len(),
-            placement: Placement::of(spec),
+            is_in_update: is_in_update(spec),
         });
         self.words.extend((0..request.len()).map(|argument| request.bytes(argument)));
         Ok(())
@@ -137,7 +97,7 @@ impl QueuedCommands {
         let mut rest = before.words();
         for command in &self.commands {
             let mut words: Vec<Bytes> = rest.split_to(command.words).handles().collect();
-            if command.placement == Placement::InUpdate {
+            if command.is_in_update {
                 requalify(rules, table::spec_of(command.id), &mut words);
             }
             self.words.extend(words);
@@ -167,69 +127,46 @@ impl QueuedCommands {
         self.commands.iter().filter_map(source).collect()
     }
 
-    /// Has `prepare` look at each command, and return its call if it is a script. One for which it fails is served on its
-    /// own, which gives the client the error.
-    pub(super) fn prepare_scripts(
-        &mut self,
-        mut prepare: impl FnMut(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
-    ) {
-        let mut rest = self.words.words();
-        for command in &mut self.commands {
-            let words: Vec<Bytes> = rest.split_to(command.words).handles().collect();
-            match prepare(command.id, command.database, &words) {
-                Ok(Some(call)) => {
-                    command.placement = Placement::Script;
-                    self.scripts.push(call);
-                }
-                Ok(None) => {}
-                Err(_) => command.placement = Placement::AfterUpdate,
-            }
-        }
-    }
-
     /// Makes PUBLISH and SPUBLISH part of the update.
     pub(super) fn move_messages_into_update(&mut self) {
         for command in self.commands.iter_mut().filter(|command| is_message(command.id)) {
-            (command.placement, self.has_messages) = (Placement::InUpdate, true);
+            command.is_in_update = true;
+            self.has_messages = true;
         }
     }
 
-    /// Divides the commands into parts, one at least.
-    pub(super) fn into_parts(self) -> Vec<Part> {
-        // Mostly the words can stay where they are.
-        if self.commands.iter().all(|command| command.placement == Placement::InUpdate) {
-            let places = (0..self.commands.len()).collect();
-            let steps = self.commands.iter().map(|command| Step::command(command.words)).collect();
-            return vec![Part {
-                places,
-                update: Transaction { steps, words: self.words, ..Transaction::default() },
-                others: Vec::new(),
-            }];
+    /// Whether the update carries out all commands just as they are queued.
+    pub(super) fn has_only_steps(&self) -> bool {
+        !self.has_scripts && self.commands.iter().all(|command| command.is_in_update)
+    }
+
+    /// The arrangement of a queue that [has only steps](Self::has_only_steps). Its words stay where they are.
+    pub(super) fn into_steps(self) -> Arrangement {
+        let steps = self.commands.iter().map(|command| Step::command(command.words)).collect();
+        Arrangement {
+            places: (0..self.commands.len()).collect(),
+            update: Transaction { steps, words: self.words, ..Transaction::default() },
+            ..Arrangement::default()
         }
-        let (mut parts, mut words, mut scripts) =
-            (vec![Part::default()], self.words.words().handles(), self.scripts.into_iter());
-        for (place, command) in self.commands.into_iter().enumerate() {
-            let words = words.by_ref().take(command.words);
-            let part = parts.last_mut().expect("there is a part from the start");
-            match command.placement {
-                Placement::InUpdate => {
-                    part.places.push(place);
-                    part.update.push_command(words);
-                }
-                Placement::Script => {
-                    words.for_each(drop);
-                    part.places.push(place);
-                    part.update.push_script(scripts.next().expect("each script was prepared"));
-                }
-                Placement::AfterUpdate => part.others.push((place, words.collect())),
-                Placement::BetweenUpdates => {
-                    part.others.push((place, words.collect()));
-                    parts.push(Part::default());
-                }
-            }
-        }
-        parts.pop_if(|last| *last == Part::default());
-        parts
+    }
+
+    /// The commands in their order. `prepare` looks at each one, and returns its call if it is a script. A command
+    /// for which that fails is served at the node, which gives the client the error.
+    pub(super) fn into_commands(
+        self,
+        mut prepare: impl FnMut(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
+    ) -> Vec<Command> {
+        let mut rest = self.words.words();
+        let command = |(place, queued): (usize, &QueuedCommand)| {
+            let words: Vec<Bytes> = rest.split_to(queued.words).handles().collect();
+            let role = match prepare(queued.id, queued.database, &words) {
+                Ok(Some(call)) => Role::Script(Box::new(call)),
+                Ok(None) if queued.is_in_update => Role::Step,
+                Ok(None) | Err(_) => Role::AtNode,
+            };
+            Command { place, spec: table::spec_of(queued.id), database: queued.database, words, role }
+        };
+        self.commands.iter().enumerate().map(command).collect()
     }
 }
 
@@ -267,21 +204,6 @@ mod tests {
         queue
     }
 
-    /// Each part: the places of its update's commands, and those of the others.
-    fn places(commands: &[&str]) -> Vec<(Vec<usize>, Vec<usize>)> {
-        let parts = queue(commands).into_parts().into_iter();
-        parts.map(|part| (part.places, part.others.into_iter().map(|(place, _)| place).collect())).collect()
-    }
-
-    #[test]
-    fn commands_on_keys_are_one_update_unless_one_between_them_is_about_all_keys() {
-        assert_eq!(places(&[]), [(vec![], vec![])]);
-        assert_eq!(places(&["SET a 1", "PING", "GET a"]), [(vec![0, 1, 2], vec![])]);
-        assert_eq!(places(&["SET a 1", "INFO", "GET a", "CLIENT ID"]), [(vec![0, 2], vec![1, 3])]);
-        assert_eq!(places(&["SET a 1", "KEYS *", "GET a"]), [(vec![0], vec![1]), (vec![2], vec![])]);
-        assert_eq!(places(&["FLUSHALL", "INFO"]), [(vec![], vec![0]), (vec![], vec![1])]);
-    }
-
     #[test]
     fn small_words_leave_their_read_buffer_and_keep_their_bytes() {
         let mut queue = queue(&["SET a 1"]);
@@ -294,7 +216,7 @@ mod tests {
         assert_eq!(after, before);
         let is_moved = |position: usize| after[position].as_ptr() != before[position].as_ptr();
         assert!(!is_moved(0) && is_moved(3) && is_moved(4), "each word is copied once");
-        assert_eq!(queue.into_parts()[0].update.steps, [3, 3].map(Step::command));
+        assert_eq!(queue.into_steps().update.steps, [3, 3].map(Step::command));
     }
 
     #[test]

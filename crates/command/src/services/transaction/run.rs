@@ -1,18 +1,22 @@
-//! Carries out a transaction that is more than one update, because some of its commands need the client's node.
+//! Carries out a transaction that needs the client's node beside its update (`arrangement.rs`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::{Protocol, Requests, reply, split_array};
 use ringkv_base::memory::job::NO_ROOM;
+use ringkv_base::memory::working::Charge;
 use ringkv_base::ring::Slot;
 use ringkv_cluster::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use ringkv_cluster::handler::StreamedReplies;
 use tokio::time::Instant;
 
+use crate::admin::audit;
+use crate::admin::client::monitor;
 use crate::admin::client::registry::Client;
 use crate::admin::client::state::SessionState;
-use crate::catalog::spec::CommandId;
+use crate::catalog::spec::{CommandId, CommandSpec};
 use crate::catalog::table;
 use crate::data::key::wait;
 use crate::errors::CommandError;
@@ -27,37 +31,49 @@ use crate::server::Server;
 use crate::services::pubsub::in_order::{count_subscribers, wait_for_earlier_updates};
 use crate::services::scripting;
 
+use super::arrangement::{Arrangement, NodeTask};
 use super::messages::MessageCommand;
-use super::queue::{Part, QueuedCommands};
+use super::state;
 use super::update::describe;
 
-/// Once the replies of a transaction take more, its commands outside of an update are refused while memory is short.
+/// Once the replies of a transaction take more, the node refuses to serve its further commands while memory is short.
 const LONG_REPLIES_BYTES: usize = 1 << 20;
 
 /// A transaction that EXEC has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Execution {
+    /// The keys that must not have changed since WATCH.
     watched: Vec<WatchedKey>,
+    /// The number of its commands, and so of its replies.
     commands: usize,
-    parts: Vec<Part>,
+    arrangement: Arrangement,
+    /// Whether a step of the update publishes.
     has_messages: bool,
 }
 
 impl Execution {
-    /// Prepares the scripts among the commands, and divides these into parts.
+    /// Prepares the scripts of a transaction, and arranges its commands. `valid_sources` are the texts of its
+    /// SCRIPT LOADs that compile.
     pub(super) fn new(
         server: &Server,
         state: &SessionState,
         watched: Vec<WatchedKey>,
-        mut queue: QueuedCommands,
+        transaction: state::Transaction,
         mut valid_sources: &[Bytes],
     ) -> Self {
-        if queue.has_scripts {
-            queue.prepare_scripts(|command, database, words| {
+        let uses_keys = transaction.may_use_keys() || !watched.is_empty();
+        let queue = transaction.queue;
+        let commands = queue.len();
+        let has_messages = queue.has_messages;
+        let arrangement = if queue.has_only_steps() {
+            queue.into_steps()
+        } else {
+            let commands = queue.into_commands(|command, database, words| {
                 scripting::prepare_queued(server, state, (command, database), words, &mut valid_sources)
             });
-        }
-        Self { watched, commands: queue.len(), has_messages: queue.has_messages, parts: queue.into_parts() }
+            Arrangement::of(commands, uses_keys, &server.replica.topology.tagging.rules)
+        };
+        Self { watched, commands, arrangement, has_messages }
     }
 
     /// The number of its commands.
@@ -65,24 +81,19 @@ impl Execution {
         self.commands
     }
 
-    /// Whether one update carries out all of it, and makes all its replies.
-    pub(super) fn is_one_update(&self) -> bool {
-        !self.has_messages && self.has_one_part()
+    /// Whether the update carries out all commands. The replies to its messages may still need a correction.
+    pub(super) fn is_only_update(&self) -> bool {
+        self.arrangement.is_only_update()
     }
 
-    /// The same, except for the replies to its messages.
-    pub(super) fn has_one_part(&self) -> bool {
-        matches!(&self.parts[..], [part] if part.others.is_empty())
-    }
-
-    /// The messages of its first part.
+    /// The steps of the update that publish.
     pub(super) fn messages(&self) -> Vec<MessageCommand> {
-        if self.has_messages { MessageCommand::all_of(&self.parts[0]) } else { Vec::new() }
+        if self.has_messages { MessageCommand::all_of(&self.arrangement) } else { Vec::new() }
     }
 
-    /// The update that carries out the first part. It may put large replies into `streamed`.
-    pub(super) fn into_update(mut self, protocol: Protocol, streamed: Option<Arc<StreamedReplies>>) -> Update {
-        update_of(Transaction { watched: self.watched, streamed, ..self.parts.swap_remove(0).update }, protocol)
+    /// The update of the transaction. It may put large replies into `streamed`.
+    pub(super) fn into_update(self, protocol: Protocol, streamed: Option<Arc<StreamedReplies>>) -> Update {
+        update_of(Transaction { watched: self.watched, streamed, ..self.arrangement.update }, protocol)
     }
 }
 
@@ -91,10 +102,8 @@ fn update_of(transaction: Transaction, protocol: Protocol) -> Update {
     Update::new(Action::Transaction(Arc::new(transaction)), keys, traits, protocol)
 }
 
-/// Carries out a transaction and appends its reply to the batch.
-///
-/// If the first update fails, nothing was done, and the error is the reply of EXEC. If a later one fails, the error
-/// stands in the places of its commands.
+/// Carries out a transaction and appends its reply to the batch. If its update fails, or finds that a watched key has
+/// changed, that is the reply of EXEC, and no later command is served.
 pub(crate) async fn run(
     server: &Server,
     client: &Arc<Client>,
@@ -102,59 +111,115 @@ pub(crate) async fn run(
     execution: Execution,
     batch: &mut RequestBatch,
 ) {
-    if execution.is_one_update() {
-        let reply = run_update(server, execution.into_update(state.protocol, None), batch).await;
+    let protocol = state.protocol;
+    let messages = execution.messages();
+    if execution.is_only_update() && messages.is_empty() {
+        let reply = run_update(server, execution.into_update(protocol, None), batch).await;
         return batch.out.extend_from_slice(&reply);
     }
-    let Execution { mut watched, commands, parts, .. } = execution;
-    let mut replies = vec![Bytes::new(); commands];
-    // Each reply is copied once more at the end.
-    let mut charge = server.replica.working_memory.charge_buffer(0);
-    let mut refusal = None;
-    for (number, part) in parts.into_iter().enumerate() {
-        let watched = std::mem::take(&mut watched);
-        let messages = MessageCommand::all_of(&part);
-        let Part { places, update, others } = part;
-        if !places.is_empty() || !watched.is_empty() {
-            let update = update_of(Transaction { watched, ..update }, state.protocol);
-            if !messages.is_empty() {
-                wait_for_earlier_updates(server, Some(&update), batch).await;
-            }
-            let sent: Vec<_> = messages.iter().map(MessageCommand::as_message).collect();
-            // Subscribers are counted first, because they may leave as soon as they have a message.
-            let (counts, reply) =
-                tokio::join!(count_subscribers(&server.coordinator, &sent), run_update(server, update, batch));
-            charge.resize(charge.bytes() + reply.len());
-            match split_array(&reply) {
-                Some(elements) => {
-                    places.iter().zip(elements).for_each(|(&place, element)| replies[place] = reply.slice_ref(element));
-                    for (message, count) in messages.iter().zip(counts) {
-                        let mut out = Vec::new();
-                        reply::count(&mut out, count);
-                        replies[message.place] = out.into();
-                    }
-                    for message in &messages {
-                        message.record(server, client);
-                    }
-                }
-                None if number == 0 => return batch.out.extend_from_slice(&reply),
-                None => places.iter().for_each(|&place| replies[place] = reply.clone()),
-            }
-        }
-        for (place, words) in others {
-            if charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() {
-                replies[place] = refusal.get_or_insert_with(|| reply::encoded_error(&NO_ROOM)).clone();
-                batch.timer.pressure.note_error(Some(table::spec_of(CommandId::Exec)), "OOM");
-                continue;
-            }
-            replies[place] = serve_alone(server, client, state, &words, batch).await;
-            charge.resize(charge.bytes() + 2 * replies[place].len());
+    let Execution { watched, commands, arrangement, .. } = execution;
+    let Arrangement { before, update, places, joined, after } = arrangement;
+    let mut replies =
+        Replies { all: vec![Bytes::new(); commands], charge: server.replica.working_memory.charge_buffer(0) };
+
+    // The tasks ahead of the update may have effects, so the watched keys are checked before them, too.
+    if !before.is_empty() && !watched.is_empty() {
+        let check = update_of(Transaction { watched: watched.clone(), ..Transaction::default() }, protocol);
+        let reply = run_update(server, check, batch).await;
+        if split_array(&reply).is_none() {
+            return batch.out.extend_from_slice(&reply);
         }
     }
-    reply::array(&mut batch.out, replies.len());
-    batch.out.reserve_exact(replies.iter().map(Bytes::len).sum());
-    for reply in replies {
-        batch.out.extend_from_slice(&reply);
+    run_tasks(server, client, state, before, &mut replies, batch).await;
+
+    // The update runs. The subscribers of its messages are counted first, because they may leave once they have one.
+    if !places.is_empty() || !watched.is_empty() {
+        let update = update_of(Transaction { watched, ..update }, protocol);
+        if !messages.is_empty() {
+            wait_for_earlier_updates(server, Some(&update), batch).await;
+        }
+        let sent: Vec<_> = messages.iter().map(MessageCommand::as_message).collect();
+        let (counts, reply) =
+            tokio::join!(count_subscribers(&server.coordinator, &sent), run_update(server, update, batch));
+        let Some(elements) = split_array(&reply) else { return batch.out.extend_from_slice(&reply) };
+        for (&place, element) in places.iter().zip(elements) {
+            // The step of a HELLO that was served already must not replace its reply.
+            if replies.all[place].is_empty() {
+                replies.set(place, reply.slice_ref(element));
+            }
+        }
+        for (message, count) in messages.iter().zip(counts) {
+            let mut out = Vec::new();
+            reply::count(&mut out, count);
+            replies.set(message.place, out.into());
+        }
+    }
+    for message in &messages {
+        record(server, client, message.spec, &message.words);
+    }
+    for command in &joined {
+        record(server, client, command.spec, &command.words);
+    }
+
+    // The other tasks follow, and the replies are put together.
+    run_tasks(server, client, state, after, &mut replies, batch).await;
+    reply::array(&mut batch.out, commands);
+    batch.out.reserve_exact(replies.all.iter().map(Bytes::len).sum());
+    for reply in &replies.all {
+        batch.out.extend_from_slice(reply);
+    }
+}
+
+/// The replies to the commands of a transaction.
+struct Replies {
+    /// The reply at each place. It is empty until its command has been carried out.
+    all: Vec<Bytes>,
+    /// Counts each reply twice, since it is copied once more at the end.
+    charge: Charge,
+}
+
+impl Replies {
+    fn set(&mut self, place: usize, reply: Bytes) {
+        self.charge.resize(self.charge.bytes() + 2 * reply.len());
+        self.all[place] = reply;
+    }
+}
+
+async fn run_tasks(
+    server: &Server,
+    client: &Arc<Client>,
+    state: &mut SessionState,
+    tasks: Vec<NodeTask>,
+    replies: &mut Replies,
+    batch: &mut RequestBatch,
+) {
+    let mut refusal = None;
+    for task in tasks {
+        match task {
+            NodeTask::Serve(command) if replies.charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() => {
+                replies.all[command.place] = refusal.get_or_insert_with(|| reply::encoded_error(&NO_ROOM)).clone();
+                batch.timer.pressure.note_error(Some(table::spec_of(CommandId::Exec)), "OOM");
+            }
+            NodeTask::Serve(command) => {
+                replies.set(command.place, serve_alone(server, client, state, &command.words, batch).await);
+            }
+            NodeTask::DropIndexes { place } => {
+                if let Err(error) = server.indexes.drop_all().await {
+                    replies.set(place, error.bytes);
+                }
+            }
+        }
+    }
+}
+
+/// Counts a step that was not counted when it was queued, and shows it in the log and to monitors.
+fn record(server: &Server, client: &Client, spec: &'static CommandSpec, words: &[Bytes]) {
+    server.metrics.add_deferred(spec.id, Duration::ZERO, b"");
+    if audit::is_logged(spec.id) {
+        audit::log_command(client, spec, &Requests::of_one(words).first());
+    }
+    if server.metrics.monitors.any() {
+        monitor::broadcast(server, client, spec, &Requests::of_one(words).first());
     }
 }
 
@@ -179,19 +244,21 @@ async fn serve_alone(
     words: &[Bytes],
     session_batch: &mut RequestBatch,
 ) -> Bytes {
-    let (requests, began) = (Requests::of_one(words), Instant::now());
+    let requests = Requests::of_one(words);
+    let began = Instant::now();
     let request = requests.first();
     if table::resolve(request.args()).is_ok_and(|spec| spec.id == CommandId::Monitor) {
         return reply::encoded_error(&CommandError::MonitorInTransaction);
     }
-    let (mut batch, mut resume_at) = (RequestBatch::default(), 0);
+    let mut batch = RequestBatch::default();
+    let mut resume_at = 0;
     batch.conditions.is_within_exec = true;
     // A message waits for the updates before it.
     batch.recent_updates = std::mem::take(&mut session_batch.recent_updates);
     let deferred = loop {
-        let (now, slot) = (server.replica.wall.now(), Slot::FIRST);
+        let invocation = Invocation { request: &request, slot: Slot::FIRST, resume_at };
         state.begin_batch(|| true);
-        match dispatch(server, client, state, Invocation { request: &request, slot, resume_at }, now, &mut batch) {
+        match dispatch(server, client, state, invocation, server.replica.wall.now(), &mut batch) {
             Flow::Next | Flow::Yield => break None,
             Flow::Resume(argument) => resume_at = argument,
             Flow::Defer(command) => break Some(command),

@@ -61,6 +61,11 @@ impl Transaction {
         Ok(())
     }
 
+    /// Whether a step of its update names a key, or is a script.
+    pub(super) fn may_use_keys(&self) -> bool {
+        self.first_key.is_some() || self.queue.has_scripts
+    }
+
     /// Notes that a command was refused. The others are not needed any more.
     #[cold]
     pub(crate) fn fail(&mut self) {

@@ -1,12 +1,14 @@
 //! A transaction as one update: its keys, and its run.
 
-use ringkv_base::codec::{is_error, reply};
+use bytes::Bytes;
+use ringkv_base::codec::{Protocol, is_error, reply};
 use ringkv_base::util::name_index::NameIndex;
 use ringkv_base::util::short_list::collect_short;
 use ringkv_cluster::coordinator::{Keys, StepRef, Traits, Transaction, Word};
 use ringkv_cluster::handler::UpdateContext;
 use smallvec::SmallVec;
 
+use crate::admin::client::connection::parse_protocol;
 use crate::admin::metrics::ScriptTrace;
 use crate::catalog::spec::CommandId;
 use crate::catalog::table;
@@ -24,6 +26,14 @@ const COMMANDS_PER_TIME_CHECK: usize = 8;
 const SHORT_REPLY_BYTES: usize = 8;
 /// Up to so many keys are compared with each other rather than hashed.
 const FEW_KEYS: usize = 8;
+
+/// The name of the step after which the replies have another protocol.
+const PROTOCOL_STEP: &[u8] = b"HELLO";
+
+/// The step that makes the later steps reply in `protocol`. Its own reply means nothing.
+pub(super) fn protocol_step(protocol: Protocol) -> [Bytes; 2] {
+    [PROTOCOL_STEP.into(), if protocol == Protocol::Resp3 { "3" } else { "2" }.into()]
+}
 
 /// The keys that a transaction names, each once: the watched ones, then those of its commands and scripts. Also its traits.
 pub(crate) fn describe(transaction: &Transaction) -> (Keys, Traits) {
@@ -93,25 +103,33 @@ pub(crate) fn apply(
     if let Some(streamed) = &transaction.streamed {
         context.stream_into(streamed);
     }
-    let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
+    let mut trace = ScriptTrace::default();
+    let mut protocol = update.protocol;
+    let reply_at = update.out.len();
     update.out.reserve((1 + transaction.steps.len()) * SHORT_REPLY_BYTES);
     reply::array(update.out, transaction.steps.len());
     for (done, step) in transaction.steps().enumerate() {
         if done > 0 && done.is_multiple_of(COMMANDS_PER_TIME_CHECK) {
             context.check_time();
         }
-        let (step_at, mut args) = (update.out.len(), SmallVec::<[&[u8]; 8]>::new());
+        let step_at = update.out.len();
+        let mut args = SmallVec::<[&[u8]; 8]>::new();
         let is_stopped = match step {
             _ if context.is_stopped() => true,
             StepRef::Script(call) => {
-                scripting::execute(&mut context, call, &mut trace, update.protocol, update.out)?;
+                scripting::execute(&mut context, call, &mut trace, protocol, update.out)?;
                 context.is_stopped()
             }
             StepRef::Command(words) => {
                 for word in words.slices() {
                     args.push(word);
                 }
-                context.execute(&args, update.protocol, update.out).is_err()
+                if let [PROTOCOL_STEP, version] = args[..] {
+                    protocol = parse_protocol(version)?;
+                    reply::ok(update.out);
+                    continue;
+                }
+                context.execute(&args, protocol, update.out).is_err()
             }
         };
         if is_stopped {

@@ -31,7 +31,8 @@ const CLUSTER_PAGE_KEYS: usize = 2048;
 /// RANDOMKEY chooses among about so many keys from a random slot on, so that gaps between keys favour none much.
 const RANDOM_PAGE_KEYS: usize = 32;
 
-const TOO_MANY: &str = "ERR a script can list 64 MB of keys at most: divide its work among several calls";
+const TOO_MANY: &str =
+    "ERR a script or transaction can list or flush 64 MB of keys at most: send that command on its own";
 
 impl TransactionContext<'_> {
     /// Carries out KEYS, SCAN or DBSIZE. Without an error or an interruption, the reply is appended.
@@ -106,7 +107,10 @@ impl TransactionContext<'_> {
         let (request, mut keys) = (ScanRequest::all(Pattern::Any), Vec::new());
         for database in databases {
             let all = (database, ScanRange::ALL);
-            let Some(listing) = self.listing(&[b"KEYS", b"*"], all, Some(&request))? else { return Ok(()) };
+            let listing = self.listing(&[b"KEYS", b"*"], all, Some(&request));
+            let Some(listing) = listing.inspect_err(|error| self.flush_error = Some(error.clone()))? else {
+                return Ok(());
+            };
             keys.extend(
                 self.corrected(&listing, all, &request)
                     .into_iter()

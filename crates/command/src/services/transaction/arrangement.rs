@@ -1,0 +1,258 @@
+//! Decides where each command of a transaction is carried out: a plain function.
+//!
+//! All commands on keys are the steps of one atomic update. The others, such as INFO and CLIENT, need the client's
+//! node. They keep their order among each other, and the update runs at one point between them. That point is the
+//! beginning, unless a step depends on one of them, as FCALL does on FUNCTION LOAD.
+//!
+//! Listings and flushes can run in either place. They are cheaper and have no limits at the node, so they *join* the
+//! update only where the result would differ otherwise. There they run as they do in a script.
+
+use bytes::Bytes;
+use foldhash::HashSet;
+use ringkv_base::database::Database;
+use ringkv_base::hash_tags::HashTags;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_cluster::coordinator::{ScriptCall, Transaction};
+
+use crate::admin::client::connection::parse_protocol;
+use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::services::scripting;
+
+use super::update::protocol_step;
+
+/// A command of a transaction that EXEC has ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Command {
+    /// The position of its reply among the replies of the transaction.
+    pub(super) place: usize,
+    pub(super) spec: &'static CommandSpec,
+    /// The database that is selected when it runs.
+    pub(super) database: Database,
+    /// Its name and its arguments. A step has keys in place of names.
+    pub(super) words: Vec<Bytes>,
+    pub(super) role: Role,
+}
+
+/// Who carries out a command.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    /// The update carries it out as it is.
+    Step,
+    /// The update runs this call for it.
+    Script(Box<ScriptCall>),
+    /// The update has a script call it, since it has joined the update.
+    Joined,
+    /// The client's node serves it as if it had been sent alone.
+    AtNode,
+}
+
+/// What the client's node does for a transaction beside its update.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum NodeTask {
+    /// It serves this command.
+    Serve(Command),
+    /// It drops the search indexes, as a flush of database 0 does. A failure is the reply at this place.
+    DropIndexes { place: usize },
+}
+
+/// The commands of a transaction, sorted by where and when they are carried out.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(super) struct Arrangement {
+    /// The tasks that end before the update begins, in order.
+    pub(super) before: Vec<NodeTask>,
+    /// The steps of the update.
+    pub(super) update: Transaction,
+    /// The place of the reply to each step.
+    pub(super) places: Vec<usize>,
+    /// The commands that have joined the update. Unlike its other steps, they have not been counted or shown yet.
+    pub(super) joined: Vec<Command>,
+    /// The tasks that follow the update, in order.
+    pub(super) after: Vec<NodeTask>,
+}
+
+impl Arrangement {
+    /// Arranges the commands of a transaction. It `uses_keys` if it watches any, or has a step that may use one.
+    pub(super) fn of(mut commands: Vec<Command>, uses_keys: bool, rules: &HashTags) -> Self {
+        let mut update_at = 0;
+        if uses_keys && commands.iter().any(|command| command.role == Role::AtNode) {
+            join_flushes(&mut commands);
+            join_idle_times(&mut commands, rules);
+            update_at = place_of_update(&commands);
+            join_listings(&mut commands, update_at);
+        }
+        let last_step = commands.iter().rposition(Command::is_in_update);
+        let mut arrangement = Self::default();
+        for command in commands {
+            let place = command.place;
+            let tasks = if place < update_at { &mut arrangement.before } else { &mut arrangement.after };
+            match command.role {
+                Role::Step => arrangement.update.push_command(command.words.into_iter()),
+                Role::Script(call) => arrangement.update.push_script(*call),
+                Role::Joined => {
+                    if command.drops_indexes() {
+                        tasks.push(NodeTask::DropIndexes { place });
+                    }
+                    arrangement.update.push_script(scripting::call_of_command(command.database, &command.words));
+                    arrangement.joined.push(command);
+                }
+                Role::AtNode => {
+                    // The steps behind HELLO have to reply in the protocol that it chooses.
+                    let protocol = match &command.words[..] {
+                        [_, version, ..] if command.spec.id == CommandId::Hello => parse_protocol(version).ok(),
+                        _ => None,
+                    };
+                    tasks.push(NodeTask::Serve(command));
+                    let Some(protocol) = protocol.filter(|_| Some(place) < last_step) else { continue };
+                    arrangement.update.push_command(protocol_step(protocol).into_iter());
+                }
+            }
+            arrangement.places.push(place);
+        }
+        arrangement
+    }
+
+    /// Whether the update carries out all commands.
+    pub(super) fn is_only_update(&self) -> bool {
+        self.before.is_empty() && self.joined.is_empty() && self.after.is_empty()
+    }
+}
+
+impl Command {
+    fn is_in_update(&self) -> bool {
+        self.role != Role::AtNode
+    }
+
+    /// Whether the update may change keys for this command.
+    fn writes(&self) -> bool {
+        let flags = self.spec.flags;
+        let is_writing_script = flags.contains(Flags::COUNTED_KEYS) && !flags.contains(Flags::READONLY);
+        self.is_in_update() && (flags.contains(Flags::WRITE) || is_writing_script)
+    }
+
+    fn is_flush(&self) -> bool {
+        matches!(self.spec.id, CommandId::FlushAll | CommandId::FlushDb)
+    }
+
+    fn drops_indexes(&self) -> bool {
+        self.spec.id == CommandId::FlushAll || self.is_flush() && self.database == Database::DEFAULT
+    }
+
+    /// Whether Redis resets the idle time of its keys. It does not for TYPE, TTL, EXISTS and the like.
+    fn touches_keys(&self) -> bool {
+        self.spec.flags.contains(Flags::WRITE)
+            || self.spec.id == CommandId::Touch
+            || !matches!(self.spec.group, Group::Generic | Group::Server)
+    }
+}
+
+/// Has each flush join the update, or else a reader could find the keys between the flush and the other steps.
+fn join_flushes(commands: &mut [Command]) {
+    for command in commands {
+        let is_valid_flush = command.is_flush() && scripting::is_flush_mode(&command.words[1..]);
+        if is_valid_flush && !is_on(Mutation::TransactionIsDivided) {
+            command.role = Role::Joined;
+        }
+    }
+}
+
+/// Has OBJECT IDLETIME join the update if an earlier step has used or flushed its key.
+fn join_idle_times(commands: &mut [Command], rules: &HashTags) {
+    let Some(last) = commands.iter().rposition(|command| command.spec.id == CommandId::ObjectIdleTime) else { return };
+    let mut used = HashSet::<Bytes>::default();
+    let mut has_flushed = false;
+    for command in &mut commands[..=last] {
+        if command.spec.id == CommandId::ObjectIdleTime {
+            if has_flushed || used.contains(&rules.key_of(command.database, &command.words[2])) {
+                command.role = Role::Joined;
+            }
+        } else if command.is_in_update() && command.touches_keys() {
+            has_flushed |= command.is_flush();
+            let keys = command.spec.keys_with_access(&command.words);
+            used.extend(keys.map(|(position, _)| command.words[position].clone()));
+        }
+    }
+}
+
+/// The place before which the node serves its commands ahead of the update.
+fn place_of_update(commands: &[Command]) -> usize {
+    use CommandId as Id;
+    let first_write = commands.iter().position(Command::writes);
+    let last_write = commands.iter().rposition(Command::writes);
+    let last_step = commands.iter().rposition(Command::is_in_update);
+    let last_call = commands.iter().rposition(|command| matches!(command.spec.id, Id::FCall | Id::FCallRo));
+    let has_to_precede = |command: &Command| {
+        let place = Some(command.place);
+        match command.spec.id {
+            Id::FunctionLoad | Id::FunctionRestore | Id::FunctionDelete | Id::FunctionFlush => place < last_call,
+            // A later step may use its key, and the update counts as a use of all its keys.
+            Id::ObjectIdleTime => place < last_step,
+            // These may delete keys, which must not be those that a later step has written.
+            Id::FtDropIndex | Id::FlushAll | Id::FlushDb => place < last_write,
+            _ => command.spec.group == Group::Search && place < first_write,
+        }
+    };
+    let last = commands.iter().rposition(|command| !command.is_in_update() && has_to_precede(command));
+    last.map_or(0, |last| last + 1)
+}
+
+/// Has those listings join the update that the node would serve on the wrong side of a write.
+fn join_listings(commands: &mut [Command], update_at: usize) {
+    use CommandId as Id;
+    let Some(first_write) = commands.iter().position(Command::writes) else { return };
+    let last_write = commands.iter().rposition(Command::writes).unwrap_or(first_write);
+    for command in commands {
+        let is_listing = matches!(command.spec.id, Id::DbSize | Id::Keys | Id::Scan | Id::RandomKey);
+        let is_on_wrong_side =
+            if command.place < update_at { first_write < command.place } else { command.place < last_write };
+        if is_listing && is_on_wrong_side {
+            command.role = Role::Joined;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::table;
+    use crate::services::transaction::is_in_update;
+
+    /// The places of the tasks before the update, of its steps, and of the tasks after it.
+    fn arrange(lines: &str) -> [Vec<usize>; 3] {
+        let command = |(place, line): (usize, &str)| {
+            let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+            let spec = table::resolve(words.iter().map(|word| &**word)).unwrap();
+            let role = if is_in_update(spec) { Role::Step } else { Role::AtNode };
+            Command { place, spec, database: Database::DEFAULT, words, role }
+        };
+        let commands: Vec<Command> = lines.split("; ").enumerate().map(command).collect();
+        let uses_keys = commands.iter().any(Command::is_in_update);
+        let Arrangement { before, places, after, .. } = Arrangement::of(commands, uses_keys, &HashTags::default());
+        let place_of = |task: NodeTask| match task {
+            NodeTask::Serve(Command { place, .. }) | NodeTask::DropIndexes { place } => place,
+        };
+        [before.into_iter().map(place_of).collect(), places, after.into_iter().map(place_of).collect()]
+    }
+
+    #[test]
+    fn all_commands_on_keys_are_one_update_and_the_others_keep_their_order_around_it() {
+        let cases: [(&str, [&[usize]; 3]); 14] = [
+            ("SET a 1; INFO; GET a; CLIENT ID", [&[], &[0, 2], &[1, 3]]),
+            ("INCR a; DBSIZE; DECR b", [&[], &[0, 1, 2], &[]]),
+            ("INCR a; KEYS *; GET a", [&[], &[0, 2], &[1]]),
+            ("FLUSHDB; SET a 1", [&[], &[0, 1], &[0]]),
+            ("GET a; FLUSHALL", [&[], &[0, 1], &[1]]),
+            ("GET a; FLUSHALL NOW", [&[], &[0], &[1]]),
+            ("FLUSHALL; DBSIZE", [&[], &[], &[0, 1]]),
+            ("GET a; HELLO 3; GET a; HELLO 2", [&[], &[0, 1, 2], &[1, 3]]),
+            ("SET a 1; CLIENT ID; FUNCTION LOAD x; DBSIZE; FCALL f 0; INFO", [&[1, 2], &[0, 3, 4], &[5]]),
+            ("SET a 1; DBSIZE; FUNCTION LOAD x; FCALL f 0", [&[2], &[0, 1, 3], &[]]),
+            ("FCALL f 0; FUNCTION FLUSH; SET a 1", [&[], &[0, 2], &[1]]),
+            ("TTL a; OBJECT IDLETIME a; GET a; OBJECT IDLETIME a; DEL a", [&[1], &[0, 2, 3, 4], &[]]),
+            ("FT.SEARCH i *; DEL a; FT.SEARCH i *; DEL b", [&[0], &[1, 3], &[2]]),
+            ("DEL a; FT.DROPINDEX i DD; HSET d f v", [&[1], &[0, 2], &[]]),
+        ];
+        for (lines, expected) in cases {
+            assert_eq!(arrange(lines), expected, "{lines}");
+        }
+    }
+}
