@@ -299,6 +299,9 @@ impl Session {
                 BatchEnd::Continue if self.batch.conditions.is_held => {
                     paused_at = Some(Box::pin(self.wait_for_rules(killed)).await);
                 }
+                BatchEnd::Continue if self.batch.blocked_clients.is_due() => {
+                    paused_at = Some(Box::pin(self.wait_for_blocked_clients()).await);
+                }
                 BatchEnd::Continue if self.batch.cold.is_due() => {
                     paused_at = Some(Box::pin(self.wait_for_values()).await);
                 }
@@ -586,6 +589,9 @@ impl Session {
                 }
             }
         };
+        if served > 0 {
+            self.batch.blocked_clients.end_batch();
+        }
         match self.batch.is_tentative() {
             true => self.batch.count_tentative(served),
             false => Statistics::add(&self.server.statistics.commands, served),

@@ -74,7 +74,7 @@ pub(super) fn begin_pause(client: &Client, state: &SessionState, requests: &Look
     now
 }
 
-/// The timer of a batch that has had to wait for its turn, for the end of a pause, or for cold values.
+/// The timer of a batch that has had to wait for its turn, for the end of a pause, for blocked clients, or for cold values.
 #[cold]
 pub(super) fn phases_after_turn(
     client: &Client,
@@ -83,6 +83,7 @@ pub(super) fn phases_after_turn(
     began: Instant,
 ) -> PhaseTimer {
     let mut phases = PhaseTimer::new(queued_at, Some(client.id));
-    phases.spent_until(batch.cold.phase_of_wait(), began);
+    let phase = if batch.blocked_clients.has_waited() { Phase::Queue } else { batch.cold.phase_of_wait() };
+    phases.spent_until(phase, began);
     phases
 }

@@ -60,6 +60,15 @@ impl Session {
         began
     }
 
+    /// Waits with a request that could overtake blocked clients. Returns when the wait began.
+    pub(super) async fn wait_for_blocked_clients(&mut self) -> Instant {
+        let Self { server, client, state, requests, batch, .. } = self;
+        let began = timing::begin_pause(client, state, requests);
+        let ahead = (requests.position()..).map_while(|position| requests.at(position));
+        batch.blocked_clients.wait(server, state, ahead).await;
+        began
+    }
+
     /// The quorum with which a read of any key sees the connection's own updates.
     fn read_quorum(&self) -> Quorum {
         let coordinator = &self.server.coordinator;

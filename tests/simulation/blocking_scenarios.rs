@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::round_trips::{ROUND_TRIP, distant_cluster};
 use crate::support::cluster::client::Client;
-use crate::support::cluster::{ClientReply, TestCluster, index};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 
 /// The numbers of nodes, and R.
 const SHAPES: [(u16, u16); 4] = [(3, 1), (3, 2), (5, 1), (5, 2)];
@@ -20,6 +20,9 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::WaveIsUnordered => Some(one_push_serves_all_idle_workers_in_their_order_within_a_few_round_trips),
         Mutation::NewcomerOvertakesWaiters => Some(clients_that_pass_a_token_take_turns),
         Mutation::CommandOvertakesWaiters => Some(a_blocked_client_is_served_before_a_command_that_follows_the_push),
+        Mutation::PipelineOvertakesWaiters => Some(a_blocked_client_is_served_before_the_rest_of_the_pipeline),
+        Mutation::ScriptOvertakesWaiters => Some(a_blocked_client_is_served_before_a_script_that_takes_its_element),
+        Mutation::RemovalOvertakesReaders => Some(the_readers_of_a_stream_get_an_entry_before_it_is_removed),
         _ => None,
     }
 }
@@ -150,6 +153,107 @@ async fn a_blocked_client_is_served_before_a_command_that_follows_the_push() {
             };
             assert_eq!(cluster.call(other, &command).await, nothing, "{nodes} nodes, {command}");
             assert!(waiter.reply().await.unwrap().ends_with('a'));
+        }
+    }
+}
+
+/// Blocks a client by `wait`, sends each of `pipelines` after the replies to the one before, and returns the last reply.
+/// The client has to get the job. `$k` stands for a key that is new each time.
+async fn assert_waiter_is_served(cluster: &TestCluster, wait: &str, pipelines: &[&[&str]], last_reply: &str) {
+    let nodes = cluster.indices().count();
+    for number in 0..nodes * nodes {
+        let with_key = |command: &str| command.replace("$k", &format!("k{}", cluster.elapsed_ms()));
+        let wait = with_key(wait);
+        let pipelines: Vec<Vec<String>> =
+            pipelines.iter().map(|commands| commands.iter().copied().map(with_key).collect()).collect();
+        let mut producer = cluster.connect(number / nodes);
+        if wait.starts_with("XREADGROUP") {
+            producer.call(&with_key("XGROUP CREATE $k group 0 MKSTREAM")).await;
+        }
+        let mut waiter = block(cluster, [number % nodes].into_iter(), &wait).await.remove(0);
+        let mut replies = Vec::new();
+        for commands in &pipelines {
+            replies = producer.pipeline(commands).await;
+        }
+        assert_eq!(replies.pop().flatten().unwrap(), last_reply, "{nodes} nodes, {pipelines:?}");
+        let reply = timeout(Duration::from_secs(1), waiter.reply()).await;
+        assert!(reply.is_ok_and(|reply| reply.unwrap().ends_with("job")), "{nodes} nodes, {pipelines:?}");
+    }
+}
+
+/// A single node, and strict clusters of three and of five.
+async fn strict_clusters() -> [Arc<TestCluster>; 3] {
+    let single = Setup::new(1, (1, 1, 1)).start().await;
+    [single, distant_cluster(3, 2).await, distant_cluster(5, 2).await]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_client_is_served_before_the_rest_of_the_pipeline() {
+    for cluster in strict_clusters().await {
+        for (rest, last_reply) in [
+            (&["DEL $k"][..], ":0"),
+            (&["LPOP $k"], "$-1"),
+            (&["LLEN $k"], ":0"),
+            (&["SET $k text"], "+OK"),
+            (&["PEXPIRE $k 0"], ":0"),
+            (&["FLUSHALL"], "+OK"),
+            (&["MULTI", "RPUSH $k other", "LPOP $k", "EXEC"], "*2\r\n:1\r\n$5\r\nother"),
+        ] {
+            let pipeline = [&["RPUSH $k job"], rest].concat();
+            assert_waiter_is_served(&cluster, "BLPOP $k 0", &[&pipeline], last_reply).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_client_is_served_before_a_script_that_takes_its_element() {
+    const PUSH: &str = "RPUSH $k job";
+    const POP: &str = "EVAL return(redis.call('LPOP',KEYS[1])) 1 $k";
+    const UNDECLARED_POP: &str = "EVAL return(redis.call('LPOP',ARGV[1])) 0 $k";
+    const COUNTING_POP: &str = "EVAL redis.call('INCR',KEYS[2])return(redis.call('LPOP',KEYS[1])) 2 $k {$k}count";
+    for cluster in strict_clusters().await {
+        for (pipelines, last_reply) in [
+            (&[&[PUSH][..], &[POP]][..], "$-1"),
+            (&[&[PUSH], &[UNDECLARED_POP]], "$-1"),
+            (&[&[PUSH, POP]], "$-1"),
+            (&[&[PUSH], &["MULTI", "INCR {$k}count", POP, "EXEC"]], "*2\r\n:1\r\n$-1"),
+            (&[&[PUSH, "INCR {$k}count", COUNTING_POP, "INCR {$k}count"]], ":3"),
+        ] {
+            assert_waiter_is_served(&cluster, "BLPOP $k 0", pipelines, last_reply).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_that_only_pushes_does_not_wait_for_blocked_clients() {
+    const PUSH: &str = "EVAL return(redis.call('RPUSH',KEYS[1],'job')) 1 jobs";
+    let cluster = distant_cluster(3, 2).await;
+    let time_of_pushes = async || {
+        let began = Instant::now();
+        for _ in 0..5 {
+            cluster.call(0, PUSH).await;
+        }
+        began.elapsed()
+    };
+    let alone = time_of_pushes().await;
+    cluster.call(0, "DEL jobs").await;
+    let _workers = block(&cluster, std::iter::repeat_n(0, 5), "BLPOP jobs 0").await;
+    let beside_workers = time_of_pushes().await;
+    // Each push may queue behind the pop of the job before it.
+    assert!(beside_workers <= alone + 5 * ROUND_TRIP, "{beside_workers:?}, and {alone:?} alone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_readers_of_a_stream_get_an_entry_before_it_is_removed() {
+    const ADD: &str = "XADD $k 1-1 name job";
+    for cluster in strict_clusters().await {
+        for wait in ["XREAD BLOCK 0 STREAMS $k 0", "XREADGROUP GROUP group me BLOCK 0 STREAMS $k >"] {
+            for removal in
+                ["XDEL $k 1-1", "XTRIM $k MAXLEN 0", "DEL $k", "EVAL return(redis.call('XDEL',KEYS[1],'1-1')) 1 $k"]
+            {
+                assert_waiter_is_served(&cluster, wait, &[&[ADD], &[removal]], ":1").await;
+                assert_waiter_is_served(&cluster, wait, &[&[ADD, removal]], ":1").await;
+            }
         }
     }
 }

@@ -14,6 +14,7 @@
 //!   the replica may have missed its move (`replica/requests/reads.rs`).
 //! * Its scripts list their node's own keys after a barrier, so a call names the node of its client
 //!   (`coordinator/update/request/mod.rs`).
+//! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //!
 //! # What 0.6.0 needs
 //!

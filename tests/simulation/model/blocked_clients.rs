@@ -37,7 +37,12 @@ pub(super) const QUEUES: [Queue; 4] = [
             "BLMPOP 0 1 $k LEFT COUNT $n",
             "BLPOP $k:none $k 0",
         ],
-        at_once: &["LPOP $k", "LPOP $k $n", "LMOVE $k $k:active LEFT RIGHT"],
+        at_once: &[
+            "LPOP $k",
+            "LPOP $k $n",
+            "LMOVE $k $k:active LEFT RIGHT",
+            "EVAL return(redis.call('LPOP',KEYS[1],$n)) 1 $k",
+        ],
     },
     Queue {
         create: None,
@@ -49,7 +54,7 @@ pub(super) const QUEUES: [Queue; 4] = [
         create: None,
         push: ("ZADD $k", Some("$j job-$j")),
         blocking: &["BZPOPMIN $k 0", "BZMPOP 0 1 $k MIN COUNT $n"],
-        at_once: &["ZPOPMIN $k $n"],
+        at_once: &["ZPOPMIN $k $n", "EVAL return(redis.call('ZPOPMIN',ARGV[1],$n)) 0 $k"],
     },
     Queue {
         create: Some("XGROUP CREATE $k group 0 MKSTREAM"),

@@ -71,7 +71,7 @@ pub use update::transaction::TransactionError;
 pub use update::{
     Action, ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, Keys, LocalResult, RunScope, ScriptCall,
     ScriptCode, ScriptHistory, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update, UpdateEngine,
-    UpdateRef, WatchedKey, Word, WordList,
+    UpdateRef, WatchedKey, Word, WordList, YIELDED,
 };
 pub use update::{Guess, KILLED, Registration, Seen};
 

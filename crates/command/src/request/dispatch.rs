@@ -37,7 +37,7 @@ use crate::data::key::{databases, objects, scan, wait};
 use crate::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use crate::server::Server;
 use crate::services::scripting::functions::commands as functions;
-use crate::services::{capture, pubsub, search};
+use crate::services::{blocking, capture, pubsub, search};
 
 /// A request to dispatch.
 #[derive(Clone, Copy)]
@@ -69,7 +69,8 @@ pub fn dispatch(
         | state.transaction.is_some()
         | state.subscriber.is_some()
         | batch.conditions.checks_each_command
-        | batch.cold.is_in_use;
+        | batch.cold.is_in_use
+        || batch.conditions.has_blocked_clients && blocking::may_meet_blocked_key(spec);
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
     if (is_restricted || context.state.login.needs_check() && !context.state.login.has_shortcut(spec.id, request))
         && let Some(flow) = dispatch_restricted(spec, &mut context)
@@ -105,6 +106,12 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
         return Some(flow);
     }
     match context.admit(spec) {
+        Ok(Disposition::Serve)
+            if context.batch.conditions.has_blocked_clients
+                && let Some(flow) = blocking::hold_back(context, spec) =>
+        {
+            Some(flow)
+        }
         Ok(Disposition::Serve)
             if context.batch.cold.is_in_use
                 && let Some(flow) = cold_admission::hold_back(context, spec) =>

@@ -3,9 +3,11 @@
 //! A script runs in an update, which knows neither the server nor a connection. So the server lends itself to the
 //! executor, and each command gets a client of its own. The script's host has checked the permissions.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use ringkv_base::codec::{Requests, reply};
 use ringkv_base::hash_tags::HashTags;
 use ringkv_base::pubsub::Message;
@@ -20,6 +22,7 @@ use super::updates::Commands;
 use crate::admin::acl::Login;
 use crate::admin::client::registry::Client;
 use crate::admin::client::state::SessionState;
+use crate::catalog::spec::CommandSpec;
 use crate::catalog::table;
 use crate::data::key::wait;
 use crate::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
@@ -59,6 +62,10 @@ impl NodeCommands for Server {
 
     fn remote_receivers(&self, message: Message<'_>) -> RemoteReceivers {
         subscribers::count(&self.coordinator, message)
+    }
+
+    fn keys_at_risk(&self, spec: &'static CommandSpec, args: &[&[u8]]) -> BTreeSet<Bytes> {
+        self.clients.blocked.keys_at_risk(spec, args)
     }
 
     fn hash_tags(&self) -> &HashTags {

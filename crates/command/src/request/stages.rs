@@ -14,7 +14,6 @@ use super::updates::{run_batch, run_chain};
 use crate::admin::client::state::SessionState;
 use crate::admin::metrics::Statistics;
 use crate::server::Server;
-use crate::services::blocking::let_blocked_clients_go_first;
 use crate::services::pubsub::in_order::{messages_with_updates, publish_rest, run_with_messages};
 
 /// The moment at which a batch or a part of its work begins, by both clocks.
@@ -63,13 +62,6 @@ impl Stages {
         let Self { operations, quorum, updates, updated_slots, has_open_update } = self;
         let server = caller.server;
         let coordinator = &server.coordinator;
-
-        // Clients that are blocked on a key get its elements before any update of this batch can take them.
-        if !updates.is_empty() && server.clients.blocked.are_any_in_cluster() {
-            Box::pin(let_blocked_clients_go_first(server, &updates, caller.batch.conditions.reads_strictly)).await;
-            phases::spent(Phase::Queue);
-            start = Start::at(server);
-        }
 
         // A node with more work than it can finish in time lets the batch wait here, where that fails no request.
         let cost = Cost::of(&operations, &updates);

@@ -81,7 +81,7 @@ pub use request::watched::{Registration, Seen};
 pub use request::word_list::{Word, WordList};
 pub use request::{
     Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
-    UpdateRef,
+    UpdateRef, YIELDED,
 };
 
 /// Carries out the updates of this node's clients, and those that other nodes forward to it.

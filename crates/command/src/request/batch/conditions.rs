@@ -25,6 +25,8 @@ pub struct Conditions {
     pub(crate) checks_each_command: bool,
     /// Whether the plain writes of some slots have to be updates, because they have just met other writes.
     pub(crate) has_contended_slots: bool,
+    /// Whether clients of any node may be blocked, so that a command could overtake them.
+    pub(crate) has_blocked_clients: bool,
     /// Which commands of the batch keep their order.
     pub(crate) order: PipelineOrder,
     /// Whether reads see every acknowledged write, and are of one moment. The operations are then all reads, or all writes.
@@ -51,6 +53,7 @@ impl Conditions {
             | runtime_config.restore_lock.is_held()
             | state.restore_lease.is_some();
         self.has_contended_slots = coordinator.contended_slots.has_any(now);
+        self.has_blocked_clients = server.clients.blocked.are_any_in_cluster() && state.peer.is_none();
     }
 
     /// Looks up how the commands of a connection are ordered and read. That changes with its quorums.

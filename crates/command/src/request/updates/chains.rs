@@ -2,7 +2,7 @@
 //!
 //! The updates that have to keep their order form a *chain*. Mostly that is all of them. A chain sends its next *piece* once the one
 //! before has ended: a series, or else a single update. So a piece that has to be repeated is not overtaken. A chain ends before
-//! a blocking command that has to be served on its own.
+//! a blocking command that has to be served on its own, and with a script that has yielded to blocked clients.
 //!
 //! Where the quorums allow no transaction across nodes, only updates with a key in common form a chain, and chains go side by side.
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet, HashSetExt};
 use ringkv_base::codec::split_array;
-use ringkv_cluster::coordinator::{Action, Traits, Update};
+use ringkv_cluster::coordinator::{Action, Traits, Update, YIELDED};
 use ringkv_peer::{Reason, UpdateResult};
 
 use crate::request::batch::conditions::PipelineOrder;
@@ -153,7 +153,12 @@ impl Chains {
             }
             match (piece, result) {
                 (Piece::Single(_, _, Some(update)), result) if update.blocks_after(result.bytes()) => self.all.clear(),
-                (Piece::Single(_, position, _), result) => self.results[position] = Some(result),
+                (Piece::Single(_, position, _), result) => {
+                    if result.bytes().starts_with(YIELDED) {
+                        self.all.clear();
+                    }
+                    self.results[position] = Some(result);
+                }
                 (
                     Piece::Series { chain, positions, members },
                     UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, .. },
@@ -171,7 +176,12 @@ impl Chains {
                             self.all.clear();
                             break;
                         }
+                        let has_yielded = result.bytes().starts_with(YIELDED);
                         self.results[position] = Some(result);
+                        if has_yielded {
+                            self.all.clear();
+                            break;
+                        }
                     }
                 }
             }

@@ -9,7 +9,7 @@ use ringkv_base::memory::working::{SMALL_BYTES, WorkingMemory};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::task::BoxedFuture;
-use ringkv_cluster::coordinator::{Cost, LocalResult, ScriptHistory, Traits, Update, UpdateEngine};
+use ringkv_cluster::coordinator::{Cost, LocalResult, ScriptHistory, Traits, Update, UpdateEngine, YIELDED};
 use ringkv_peer::{Reason, UpdateResult};
 
 use crate::admin::audit;
@@ -19,6 +19,7 @@ use crate::admin::metrics::ScriptTrace;
 use crate::data::key::rename::in_steps;
 use crate::request::batch::conditions::PipelineOrder;
 use crate::server::Server;
+use crate::services::blocking::yielding::run_yielding;
 
 use super::chains::{Chains, are_independent};
 
@@ -38,6 +39,11 @@ pub(super) fn run_now(
         true => engine.update_without_keys_now(update, out),
         false => update.with_ref(|update| engine.update_local(update, now, out)),
     };
+    // A script that has yielded has to wait, which it cannot do here.
+    if out[reply_at..].starts_with(YIELDED) {
+        out.truncate(reply_at);
+        return LocalResult::NotHere;
+    }
     out.drain(reply_at..reply_at + record_trace(server, client, &out[reply_at..]));
     result
 }
@@ -52,6 +58,9 @@ pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
         LocalResult::Failed(result) => *result,
         LocalResult::NotHere => {
             let _ticket = server.coordinator.throttle.enter(Cost::of(&[], std::slice::from_ref(&update))).await;
+            if update.may_yield() {
+                return Box::pin(run_batch(server, vec![update], PipelineOrder::Total)).await.remove(0);
+            }
             let mut result = run_in_cluster(&server.updates, update).await;
             take_trace(server, &mut result);
             result
@@ -81,19 +90,32 @@ fn record_trace(server: &Server, client: Option<&Client>, reply: &[u8]) -> usize
 /// Carries out the updates of a client's batch in this order, and returns their results.
 pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>, order: PipelineOrder) -> Vec<UpdateResult> {
     let engine = &server.updates;
-    let mut results = if order == PipelineOrder::ByKey || updates.len() == 1 || is_on(Mutation::UpdatesGoSideBySide) {
-        run_in_order(engine, updates).await
-    } else if are_cheaper_apart(engine, &updates) {
-        let mut results = Vec::with_capacity(updates.len());
-        for update in updates {
-            results.extend(Box::pin(run_in_order(engine, vec![update])).await);
-        }
-        results
+    let mut results = if updates.iter().any(Update::may_yield) {
+        // The updates behind a script that yields must not have run, so all of them keep their order.
+        Box::pin(run_yielding(server, updates, |updates| send_batch(engine, updates, PipelineOrder::Total))).await
     } else {
-        Box::pin(run_chains(engine, updates, PipelineOrder::Total, false)).await
+        send_batch(engine, updates, order).await
     };
     for result in &mut results {
         take_trace(server, result);
+    }
+    results
+}
+
+/// Gives updates to the engine in the cheapest way that keeps this order. The results end with a script that has yielded.
+async fn send_batch(engine: &Arc<UpdateEngine>, updates: Vec<Update>, order: PipelineOrder) -> Vec<UpdateResult> {
+    if order == PipelineOrder::ByKey || updates.len() == 1 || is_on(Mutation::UpdatesGoSideBySide) {
+        return run_in_order(engine, updates).await;
+    }
+    if !are_cheaper_apart(engine, &updates) {
+        return Box::pin(run_chains(engine, updates, PipelineOrder::Total, false)).await;
+    }
+    let mut results: Vec<UpdateResult> = Vec::with_capacity(updates.len());
+    for update in updates {
+        results.extend(Box::pin(run_in_order(engine, vec![update])).await);
+        if results.last().is_some_and(|last| last.bytes().starts_with(YIELDED)) {
+            break;
+        }
     }
     results
 }
@@ -109,7 +131,12 @@ fn are_cheaper_apart(engine: &UpdateEngine, updates: &[Update]) -> bool {
 /// The results end before a blocking command that has to be served on its own.
 pub(crate) fn run_chain(server: &Server, updates: Vec<Update>, publish: bool) -> BoxedFuture<'_, Vec<UpdateResult>> {
     Box::pin(async move {
-        let mut results = run_chains(&server.updates, updates, PipelineOrder::Total, publish).await;
+        let send = |updates| run_chains(&server.updates, updates, PipelineOrder::Total, publish);
+        let mut results = if updates.iter().any(Update::may_yield) {
+            Box::pin(run_yielding(server, updates, send)).await
+        } else {
+            send(updates).await
+        };
         for result in &mut results {
             take_trace(server, result);
         }

@@ -1,9 +1,10 @@
 //! The keys on which clients of any node are blocked, as their wait queues have told this node.
 //!
 //! They are only hints. A key that is missing lets a request overtake blocked clients, and one too many costs it a round trip.
-//! Each group of a stream counts as a key of its own, so that a group with a backlog pays nothing for an idle one.
+//! A stream is among them while any client waits for it. Each of its groups also counts as a key of its own, so that a
+//! group with a backlog pays nothing for an idle one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
@@ -31,6 +32,10 @@ impl BlockedKeys {
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         self.has_any() && self.expiries.read().contains_key(key)
+    }
+
+    pub(super) fn all(&self) -> BTreeSet<Bytes> {
+        self.expiries.read().keys().cloned().collect()
     }
 
     pub(super) fn insert(&self, keys: &[&[u8]], expires_at: Instant) {

@@ -38,7 +38,7 @@ impl BlockedClients {
         self.clients.lock().len()
     }
 
-    /// Whether clients of any node may be blocked in a pop.
+    /// Whether clients of any node may be blocked.
     #[inline]
     pub fn are_any_in_cluster(&self) -> bool {
         self.keys.has_any()

@@ -3,7 +3,7 @@
 //! Their handlers never wait: they reply nil if there is nothing to take. The client's node tries the command, and on
 //! nil puts the client into the *wait queue* of each key, which the key's first live replica keeps for the whole cluster
 //! (`queues.rs`). When the key has something, that node *wakes* the clients that have waited longest (`waking.rs`), and their
-//! nodes try again (`wait.rs`). Later commands do not overtake them (`precedence.rs`).
+//! nodes try again (`wait.rs`). Later commands do not overtake them (`precedence.rs`, `overtaking.rs`, `yielding.rs`).
 //!
 //! So an element is only ever taken by an ordinary update that a connected client has asked for. A wait queue decides
 //! nothing and may be lost: the client's node renews its entries, at another replica if need be (`entries.rs`).
@@ -15,6 +15,7 @@ mod command;
 mod divided;
 mod entries;
 mod messages;
+mod overtaking;
 mod pipelined;
 mod polling;
 mod precedence;
@@ -22,6 +23,7 @@ mod queues;
 pub(crate) mod specs;
 mod wait;
 mod waking;
+pub(crate) mod yielding;
 
 use crate::catalog::spec::{Blocking, CommandSpec};
 use crate::errors::CommandError;
@@ -31,9 +33,10 @@ pub(crate) use clients::BlockedClients;
 pub(crate) use clients::Unblock;
 pub use command::BlockingCommand;
 pub(crate) use messages::serve_peer;
+pub use overtaking::BlockedClientsWait;
+pub(crate) use overtaking::{hold_back, may_meet_blocked_key};
 pub use pipelined::may_follow_blocking;
 pub(crate) use pipelined::try_in_batch;
-pub(crate) use precedence::let_blocked_clients_go_first;
 pub use wait::serve_blocking;
 pub use waking::wake_clients;
 

@@ -1,7 +1,8 @@
 //! Blocked clients come first. Redis serves them with the push, so no later command can take their elements.
 //!
-//! Here a push is answered before they have popped. So while a key is known to have blocked clients, a new blocking command joins their
-//! queue without trying first, and any other command that may take elements waits until they are served.
+//! Here a push is answered before they have popped. So while a key is known to have blocked clients, a new blocking
+//! command joins their queue without trying first. Any other command that could overtake them asks their queue, which
+//! answers once they are served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -12,14 +13,13 @@ use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
 use ringkv_base::value::ValueRef;
 use ringkv_base::version::Version;
-use ringkv_cluster::coordinator::{Action, Operation, OperationKind, Outcome, Outcomes, Traits, Update};
+use ringkv_cluster::coordinator::{Operation, OperationKind, Outcome, Outcomes};
 use ringkv_peer::WaitQueueRequest;
 use ringkv_store::StoredRecord;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::catalog::table;
 use crate::request::updates::argument_error;
 use crate::server::Server;
 
@@ -108,26 +108,9 @@ fn is_refused(server: &Server, command: &BlockingCommand) -> bool {
         || server.coordinator.check_transaction(&command.slots()).is_err()
 }
 
-/// Waits until the blocked clients are served whose elements these updates of a batch might take, for `request_timeout` at most.
-pub(crate) async fn let_blocked_clients_go_first(server: &Server, updates: &[Update], is_strict: bool) {
-    let mut keys = keys_at_risk(updates, |key| server.clients.blocked.keys.contains(key));
-    // With R = 1, this node's own copy is taken to be current.
-    keys.retain(|key| is_strict || !is_empty_here(server, key));
-    let stream_reads = updates.iter().filter_map(stream_read_of);
-    keys.extend(stream_reads.flat_map(|read| streams_at_risk(server, &read, is_strict)));
-    await_queues(server, keys, is_strict).await;
-}
-
 /// Waits until the queues that a blocked command has joined have nothing left for their clients.
 pub(super) async fn await_own_queues(server: &Server, command: &BlockingCommand) {
     await_queues(server, command.words[command.keys.clone()].iter().cloned().collect(), command.is_strict).await;
-}
-
-/// XREAD or XREADGROUP, if an update is one of these.
-fn stream_read_of(update: &Update) -> Option<BlockingCommand> {
-    let words = || update.words().iter().map(|word| &**word);
-    let spec = table::resolve(update.words().first().map(|_| words())?).ok()?;
-    BlockingCommand::parse(spec, spec.blocking?, words(), update.protocol).filter(BlockingCommand::reads_streams)
 }
 
 /// The streams in which XREADGROUP might take the entries of blocked consumers.
@@ -142,7 +125,7 @@ fn streams_at_risk(server: &Server, command: &BlockingCommand, is_strict: bool) 
 
 /// Waits until the queues of these keys have served their clients. The node of a queue may not have got the last push yet.
 /// So a strict connection also reads the keys, and asks again while that node lacks the version which a quorum has shown first.
-async fn await_queues(server: &Server, keys: BTreeSet<Bytes>, is_strict: bool) {
+pub(super) async fn await_queues(server: &Server, keys: BTreeSet<Bytes>, is_strict: bool) {
     let deadline = Instant::now() + server.replica.config.request_timeout();
     let mut awaited: BTreeMap<Bytes, Option<Version>> = keys.into_iter().map(|key| (key, None)).collect();
     while !awaited.is_empty() && Instant::now() < deadline && !is_on(Mutation::CommandOvertakesWaiters) {
@@ -204,20 +187,13 @@ pub(super) async fn read_briefly(server: &Server, quorum: Quorum, keys: &[Bytes]
     server.coordinator.start_with(quorum, keys.iter().map(read).collect(), server.replica.wall.now()).wait().await
 }
 
-/// The blocked keys that these updates use before one of them pushes there. Scripts do not count: the scripts of a job queue all
-/// name the key on which its workers wait, and would hold each other up.
-fn keys_at_risk(updates: &[Update], is_blocked: impl Fn(&[u8]) -> bool) -> BTreeSet<Bytes> {
-    let (mut pushed, mut at_risk) = (BTreeSet::new(), BTreeSet::new());
-    for update in updates.iter().filter(|update| !update.action.has_script()) {
-        let keys = update.keys.iter().filter(|key| is_blocked(key));
-        // A command such as LMOVE also takes elements.
-        let only_pushes = update.has_one_key() || !matches!(update.action, Action::Command(_));
-        match only_pushes && update.traits.contains(Traits::PUSH) {
-            true => pushed.extend(keys),
-            false => at_risk.extend(keys.filter(|key| !pushed.contains(key)).cloned()),
-        }
-    }
-    at_risk
+/// Whether this node's own copy of a key shows that no blocked client has anything to get.
+pub(super) fn has_nobody_to_serve(server: &Server, key: &[u8]) -> bool {
+    // A single node keeps all wait queues, and so knows what their clients wait for.
+    let is_single = server.replica.topology.is_single_node();
+    holds_here(server, key, |value| {
+        if is_single { !server.clients.blocked.queues.lock().has_clients_to_serve(key, value) } else { value.is_none() }
+    })
 }
 
 /// Whether this node keeps a key, and has no value for it.

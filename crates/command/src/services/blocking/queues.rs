@@ -11,6 +11,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
+use ringkv_base::value::{Kind, ValueRef};
 use ringkv_base::version::Version;
 use ringkv_cluster::handler::CurrentValue;
 use tokio::time::Instant;
@@ -61,9 +62,18 @@ struct Queue {
     lines: BTreeMap<Awaited, Line>,
     /// The version of the key's value at the last [`WaitQueues::wake`]; `None` if it had none.
     seen: Option<Version>,
-    /// How many waves have begun, and for each follower how many had when it came.
+    /// How far the queue has got.
+    progress: Progress,
+    /// The followers, each with the progress before it came.
+    followers: Vec<(Follower, Progress)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    /// How many waves of clients that take elements have begun.
     waves: u64,
-    followers: Vec<(Follower, u64)>,
+    /// How often [`WaitQueues::wake`] has looked at the key.
+    looks: u64,
 }
 
 #[derive(Debug)]
@@ -83,13 +93,15 @@ impl Entry {
 /// The clients that wait for the same thing.
 #[derive(Debug, Default)]
 struct Line {
-    /// Those that have not been woken.
+    /// The clients that have not been woken.
     waiting: BTreeSet<WaiterId>,
-    /// Those of the current wave that have not acted yet.
+    /// The clients that have been woken and have not acted yet.
     woken: BTreeSet<WaiterId>,
-    /// How many these were when they were last counted, and until when the others wait for one more to act.
+    /// How many woken clients there were at the last count, and until when the others wait for one more to act.
     patience: Option<(usize, Instant)>,
-    /// The last of those for which the key has had too few elements. The clients up to it are *blocked*.
+    /// The number of the look since which some of its clients have been woken and have not acted.
+    woken_since: u64,
+    /// The last client for which the key has had too few elements. The clients up to it are *blocked*.
     last_blocked: Option<WaiterId>,
 }
 
@@ -133,7 +145,7 @@ impl WaitQueues {
     /// Has [`Self::wake`] name a follower once the clients are served for which the key has elements now.
     pub(super) fn add_follower(&mut self, key: Bytes, follower: Follower) {
         let queue = self.by_key.entry(key).or_default();
-        queue.followers.push((follower, queue.waves));
+        queue.followers.push((follower, queue.progress));
     }
 
     /// Keeps an entry until `expires_at`.
@@ -174,8 +186,16 @@ impl WaitQueues {
 
     /// The names under which clients of a key are blocked.
     pub(super) fn blocked_names(&self, key: &Bytes) -> Vec<Bytes> {
-        let lines = self.by_key.get(key).into_iter().flat_map(|queue| &queue.lines);
-        lines.filter(|(_, line)| line.is_blocked()).map(|(awaited, _)| blocked_name(key, awaited.group())).collect()
+        let Some(queue) = self.by_key.get(key) else { return Vec::new() };
+        let groups = queue.lines.iter().filter(|(awaited, line)| awaited.group().is_some() && line.is_blocked());
+        let names = groups.map(|(awaited, _)| blocked_name(key, awaited.group()));
+        names.chain(queue.is_key_blocked().then(|| key.clone())).collect()
+    }
+
+    /// Whether a client of a key that holds `value` is being served, or is about to be.
+    pub(super) fn has_clients_to_serve(&self, key: &[u8], value: Option<ValueRef<'_>>) -> bool {
+        let mut lines = self.by_key.get(key).into_iter().flat_map(|queue| &queue.lines);
+        lines.any(|(awaited, line)| !line.woken.is_empty() || awaited.elements_in(value) > 0)
     }
 
     /// Drops the entries of a key that have timed out or were not renewed. Returns whether the key needs [`Self::wake`]: an entry was
@@ -195,11 +215,17 @@ impl WaitQueues {
         let mut wakeup = Wakeup::default();
         let Some(queue) = self.by_key.get_mut(key) else { return Wakeup { is_gone: true, ..wakeup } };
         queue.seen = current.map(|current| current.version);
-        let (mut are_pops_blocked, mut is_serving) = (false, false);
+        queue.progress.looks += 1;
+
+        // Each line wakes the clients for which the key has something. Those who take it wait for the wave before them.
         for (awaited, line) in &mut queue.lines {
             line.pass_over_late(now);
-            let (takes, mut elements) = (awaited.is_taken(), 0);
-            if line.woken.is_empty() && !line.waiting.is_empty() {
+            let takes = awaited.is_taken();
+            let mut elements = 0;
+            if line.woken.is_empty() {
+                line.woken_since = queue.progress.looks;
+            }
+            if (line.woken.is_empty() || !takes) && !line.waiting.is_empty() {
                 elements = awaited.elements_in(current.map(|current| current.value));
                 let (wave, left) = line.next_wave(awaited, elements, &mut queue.entries, now);
                 if takes && left == 0 {
@@ -208,30 +234,28 @@ impl WaitQueues {
                 if left > 0 && !line.waiting.is_empty() {
                     self.with_turns.insert(key.clone());
                 }
-                queue.waves += u64::from(takes && !wave.is_empty());
+                queue.progress.waves += u64::from(takes && !wave.is_empty());
                 match takes {
                     true => wakeup.waves.extend((!wave.is_empty()).then_some(wave)),
                     false => wakeup.waves.extend(wave.into_iter().map(|id| vec![id])),
                 }
             }
             if !line.woken.is_empty() {
-                is_serving = true;
                 self.with_turns.insert(key.clone());
             }
-            match awaited.group() {
-                None => are_pops_blocked |= line.is_blocked(),
-                group if line.is_blocked() || elements > 0 => {
-                    wakeup.blocked.push((blocked_name(key, group), line.is_blocked()));
-                }
-                Some(_) => {}
+            if awaited.group().is_some() && (line.is_blocked() || elements > 0) {
+                wakeup.blocked.push((blocked_name(key, awaited.group()), line.is_blocked()));
             }
         }
-        if are_pops_blocked || current.is_some() {
-            wakeup.blocked.push((key.clone(), are_pops_blocked));
+
+        // The readers of a stream come and go with each entry, so their absence is told only once it has cost a wait.
+        let is_blocked = queue.is_key_blocked();
+        let is_free =
+            current.is_some_and(|current| current.value.kind() != Kind::Stream || !queue.followers.is_empty());
+        if is_blocked || is_free {
+            wakeup.blocked.push((key.clone(), is_blocked));
         }
-        // The wave that was under way may have begun before the push, but not the next one.
-        let is_over = |(_, waves_before): &mut (Follower, u64)| !is_serving || queue.waves >= *waves_before + 2;
-        wakeup.followers = queue.followers.extract_if(.., is_over).map(|(follower, _)| follower).collect();
+        wakeup.followers = queue.release_followers();
         wakeup.is_gone = queue.entries.is_empty() && queue.followers.is_empty();
         if wakeup.is_gone {
             self.by_key.remove(key);
@@ -241,6 +265,28 @@ impl WaitQueues {
 }
 
 impl Queue {
+    /// Whether clients are blocked on its list or sorted set, or any wait for its stream.
+    fn is_key_blocked(&self) -> bool {
+        self.lines.iter().any(|(awaited, line)| awaited.popped_kind().is_none() || line.is_blocked())
+    }
+
+    /// Removes the followers that can no longer overtake a client for which the key had something when they came.
+    fn release_followers(&mut self) -> Vec<Follower> {
+        if self.followers.is_empty() {
+            return Vec::new();
+        }
+        let serving = || self.lines.iter().filter(|(_, line)| !line.woken.is_empty());
+        let has_wave = serving().any(|(awaited, _)| awaited.is_taken());
+        let readers = serving().filter(|(awaited, _)| !awaited.is_taken());
+        let readers_woken_since = readers.map(|(_, line)| line.woken_since).min();
+        let is_over = |(_, before): &mut (Follower, Progress)| {
+            // The wave that was under way may have begun before the push, but not the next one.
+            let are_waves_over = !has_wave || self.progress.waves >= before.waves + 2;
+            are_waves_over && readers_woken_since.is_none_or(|look| look > before.looks + 1)
+        };
+        self.followers.extract_if(.., is_over).map(|(follower, _)| follower).collect()
+    }
+
     fn remove(&mut self, id: WaiterId) -> Option<Entry> {
         let entry = self.entries.remove(&id)?;
         let Some(line) = self.lines.get_mut(&entry.wish.awaited) else { return Some(entry) };
@@ -303,9 +349,9 @@ impl Line {
         for id in wave.iter().chain(&expired) {
             self.waiting.remove(id);
         }
-        if awaited.is_taken() {
+        if !wave.is_empty() {
             self.woken.extend(&wave);
-            self.patience = Some((wave.len(), now.at + WAKE_TIMEOUT));
+            self.patience = Some((self.woken.len(), now.at + WAKE_TIMEOUT));
         }
         (wave, elements)
     }
@@ -477,8 +523,22 @@ mod tests {
             bench.node.ask(request);
         }
         let [idle, busy] = [idle, busy].map(|group| blocked_name(&KEY, Some(&group)));
-        assert_eq!(bench.look(Duration::ZERO).blocked, [(busy, false), (idle.clone(), true), (KEY, false)]);
-        assert_eq!(bench.queues.blocked_names(&KEY), [idle]);
+        assert_eq!(bench.look(Duration::ZERO).blocked, [(busy, false), (idle.clone(), true), (KEY, true)]);
+        assert_eq!(bench.queues.blocked_names(&KEY), [idle, KEY]);
+    }
+
+    #[test]
+    fn a_follower_waits_for_the_readers_of_the_entries_before_it_and_for_no_later_ones() {
+        let reader = |after| Wish { awaited: Awaited::EntryAbove(StreamId::new(after, 0)), takes: 1, ends_at: None };
+        let mut bench = Bench::new([(0, reader(0).awaited), (1, reader(1).awaited)]);
+        assert_eq!(bench.look(Duration::ZERO).blocked, [(KEY, true)]);
+        bench.node.ask("XADD k 1-0 f v");
+        let follower = (NodeNumber(1), 7);
+        bench.queues.add_follower(KEY, follower);
+        assert_eq!(bench.look(Duration::ZERO).followers, []);
+        assert_eq!(bench.wake_after("XADD k 2-0 f v"), [1]);
+        bench.queues.remove(&KEY, id(0));
+        assert_eq!(bench.look(Duration::ZERO).followers, [follower]);
     }
 
     #[test]

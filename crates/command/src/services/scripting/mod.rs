@@ -41,6 +41,7 @@ use crate::request::context::{Context, Flow};
 use crate::request::deferred::{DeferredContext, infallible};
 use crate::request::updates;
 use crate::server::Server;
+use crate::services::blocking::yielding::do_scripts_yield;
 
 use functions::FUNCTION_NOT_FOUND;
 
@@ -226,7 +227,11 @@ fn prepare(
         (false, false) => ScriptMode::ReadWrite,
     };
     let permissions = state.login.limits().map(|limits| limits.encode().into());
-    let origin = Some(ScriptOrigin { node: server.replica.number, is_monitored: server.metrics.monitors.any() });
+    let origin = Some(ScriptOrigin {
+        node: server.replica.number,
+        is_monitored: server.metrics.monitors.any(),
+        yields: do_scripts_yield(server),
+    });
     Ok(ScriptCall { code, digest, mode, permissions, seed: fastrand::u32(..), database, key_count, words, origin })
 }
 

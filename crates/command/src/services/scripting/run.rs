@@ -23,7 +23,7 @@ use crate::catalog::table;
 use crate::data::key::qualify;
 use crate::errors::{CommandError, OUT_OF_MEMORY};
 use crate::request::reserve;
-use crate::services::transaction::context::{Caller, MissingKeys, TransactionContext, is_about_node};
+use crate::services::transaction::context::{Caller, MissingKeys, NodeCommands, TransactionContext, is_about_node};
 use crate::services::transaction::is_message;
 
 pub(super) const WRITES_IN_READ_ONLY_CALL: &str = "ERR Can not execute a script with write flag using *_ro command.";
@@ -36,6 +36,9 @@ pub(crate) fn apply(
 ) -> Result<(), CommandError> {
     let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
     execute(&mut context, call, &mut trace, update.protocol, update.out)?;
+    if context.yield_if_overtaking(update.out, reply_at) {
+        return Ok(());
+    }
     if update.must_be_quick() && reserve::reply(update, 0).is_err() {
         context.time_out();
     }
@@ -83,8 +86,16 @@ pub(crate) fn execute(
     let _running = (context.note_running(call), context.note_slow_run(call));
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
     context.is_in_script = true;
-    let (trace, is_monitored) = (call.origin.map(|_| trace), call.origin.is_some_and(|origin| origin.is_monitored));
-    let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits, trace, is_monitored };
+    let mut host = ScriptHost {
+        node_with_waiters: if call.yields() { context.node() } else { None },
+        context,
+        database: call.database,
+        is_read_only,
+        is_full,
+        limits,
+        trace: call.origin.map(|_| trace),
+        is_monitored: call.origin.is_some_and(|origin| origin.is_monitored),
+    };
     fastrand::seed(script.random_seed.into());
     let limit = TimeLimit(time_left);
     let outcome = match &function {
@@ -123,13 +134,15 @@ struct ScriptHost<'a, 'update> {
     /// Set if the client's node takes a trace.
     trace: Option<&'a mut ScriptTrace>,
     is_monitored: bool,
+    /// The node that knows of blocked clients. It is set if the script yields to them.
+    node_with_waiters: Option<Arc<dyn NodeCommands>>,
 }
 
 impl ScriptHost<'_, '_> {
     /// Carries out a command that the script may use. Without an error or an interruption, the reply is appended.
     fn execute(
         &mut self,
-        spec: &CommandSpec,
+        spec: &'static CommandSpec,
         args: &[&[u8]],
         protocol: Protocol,
         out: &mut Vec<u8>,
@@ -156,6 +169,9 @@ impl ScriptHost<'_, '_> {
                 // The caller sees that the run is stopped.
                 let (Ok(()) | Err(MissingKeys)) = context.execute_command(spec, args, protocol, out);
             }
+        }
+        if let Some(node) = &self.node_with_waiters {
+            self.context.note_overtaken(node.keys_at_risk(spec, args));
         }
         Ok(())
     }

@@ -103,6 +103,8 @@ pub(crate) struct TransactionContext<'a> {
     are_copies_complete: Option<bool>,
     has_asked_for_subscribers: bool,
     interruption: Option<Interruption>,
+    /// The keys whose blocked clients a script that yields has overtaken.
+    overtaken: BTreeSet<Bytes>,
     /// Why a flush could not list all its keys. The whole update fails then, since no later step may find them.
     flush_error: Option<CommandError>,
     /// How many keys its commands have read that had no value, and how many that had one.
@@ -155,6 +157,7 @@ impl<'a> TransactionContext<'a> {
             are_copies_complete: None,
             has_asked_for_subscribers: false,
             interruption: None,
+            overtaken: BTreeSet::new(),
             flush_error: None,
             lookups: [0; 2],
             shared_bytes: 0,

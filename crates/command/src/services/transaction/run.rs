@@ -196,7 +196,9 @@ async fn run_tasks(
     let mut refusal = None;
     for task in tasks {
         match task {
-            NodeTask::Serve(command) if replies.charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() => {
+            NodeTask::Serve(command)
+                if replies.charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() =>
+            {
                 replies.all[command.place] = refusal.get_or_insert_with(|| reply::encoded_error(&NO_ROOM)).clone();
                 batch.timer.pressure.note_error(Some(table::spec_of(CommandId::Exec)), "OOM");
             }

@@ -147,6 +147,9 @@ pub(crate) fn apply(
             return Err(context.fail(CommandError::RepliesTooLarge, update));
         }
     }
+    if context.yield_if_overtaking(update.out, reply_at) {
+        return Ok(());
+    }
     if context.lookups != [0; 2] && !matches!(reported_step(transaction), Some(StepRef::Command(_))) {
         trace.lookups = context.lookups;
     }

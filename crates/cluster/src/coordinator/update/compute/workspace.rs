@@ -31,6 +31,7 @@ use super::run::RunResult;
 use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
 use crate::coordinator::ledger::publications::Publication;
+use crate::coordinator::update::YIELDED;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, Interruption};
@@ -293,6 +294,7 @@ impl Workspace {
             self.compute_member(engine, (member, &mut positions), scope, &mut output, replies)
                 .map_err(Stop::Interrupted)?;
             let is_last = number + 1 == members.len()
+                || replies[reply_at..].starts_with(YIELDED)
                 || member.blocks_after(&replies[reply_at..]) && !is_on(Mutation::SeriesGoesOnBehindWaiter);
             if is_last {
                 (number + 1..members.len()).for_each(|_| reply::null(replies, update.protocol));

@@ -150,7 +150,14 @@ pub struct ScriptOrigin {
     pub node: NodeNumber,
     /// Whether it has clients in MONITOR mode.
     pub is_monitored: bool,
+    /// Whether the call yields to blocked clients. A run that would overtake them then has no effect, and its reply
+    /// begins with [`YIELDED`].
+    pub yields: bool,
 }
+
+/// The beginning of the reply of an update that has yielded. No later member of its series is carried out. It is a
+/// RESP push, with which no reply of a command begins.
+pub const YIELDED: &[u8] = b">1\r\n";
 
 /// What a call runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -256,6 +263,12 @@ impl ScriptCall {
     pub fn keys(&self) -> &[Bytes] {
         &self.words[..self.key_count]
     }
+
+    /// Whether it [yields](ScriptOrigin::yields) to blocked clients.
+    #[must_use]
+    pub fn yields(&self) -> bool {
+        self.origin.is_some_and(|origin| origin.yields)
+    }
 }
 
 impl Transaction {
@@ -356,6 +369,29 @@ impl Update {
             let own =
                 if self.is_program() { split_array(reply).and_then(|all| all.first().copied()) } else { Some(reply) };
             own.and_then(ReplyValue::decode) == Some(ReplyValue::Nil)
+        }
+    }
+
+    /// Whether one of its scripts yields to blocked clients.
+    #[inline]
+    #[must_use]
+    pub fn may_yield(&self) -> bool {
+        match &self.action {
+            Action::Script(call) => call.yields(),
+            Action::Transaction(transaction) => transaction.scripts.iter().any(ScriptCall::yields),
+            _ => false,
+        }
+    }
+
+    /// Lets its scripts run whether or not clients are blocked.
+    pub fn stop_yielding(&mut self) {
+        let calls = match &mut self.action {
+            Action::Script(call) => std::slice::from_mut(Arc::make_mut(call)),
+            Action::Transaction(transaction) => &mut Arc::make_mut(transaction).scripts[..],
+            _ => return,
+        };
+        for origin in calls.iter_mut().filter_map(|call| call.origin.as_mut()) {
+            origin.yields = false;
         }
     }
 

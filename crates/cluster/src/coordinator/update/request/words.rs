@@ -4,7 +4,7 @@
 //! |---|---|
 //! | command | as the client has sent them |
 //! | query | `RREAD version command` |
-//! | script | `REVAL mode[<tab>permissions] seed source "keys database[ origin monitored]" key... argument...` |
+//! | script | `REVAL mode[<tab>permissions] seed source "keys database[ origin flags]" key... argument...` |
 //! | script by its digest | as a script, with `REVALSHA` and the 20 bytes of its digest, which its source may follow in the same word |
 //! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
@@ -19,7 +19,7 @@
 //! | an update that claims its keys at once | `RSTARVED time update`, with the time since which its request has been failing |
 //! | a pop of a wave | `RPLACE wave "rank size" update` |
 //!
-//! A length is a number of words. The client's words stay as they are, without a copy.
+//! The flags of a script are 1 if it is monitored, plus 2 if it yields. A length is a number of words. The client's words stay as they are, without a copy.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -221,7 +221,9 @@ fn encode_script(call: &ScriptCall, form_of: &mut ChooseForm<'_>, words: &mut Ve
     let options = call.permissions.as_ref().map_or(mode.into(), |limits| [mode, limits].join(&b'\t').into());
     let (keys, database) = (call.key_count, call.database.number().into());
     let counts = match call.origin {
-        Some(ScriptOrigin { node, is_monitored }) => numbers([keys, database, node.as_usize(), is_monitored.into()]),
+        Some(ScriptOrigin { node, is_monitored, yields }) => {
+            numbers([keys, database, node.as_usize(), usize::from(is_monitored) | usize::from(yields) << 1])
+        }
         None => numbers([keys, database]),
     };
     let (kind, code) = match &call.code {
@@ -323,9 +325,9 @@ fn parse_script(mut words: Vec<Bytes>) -> Option<ScriptCall> {
     let (mode, permissions) = (parts.next()?, parts.next().map(|text| options.slice_ref(text)));
     let (key_count, database, origin) = match parse_numbers(counts)?[..] {
         [keys, database] => (keys, database, None),
-        [keys, database, node, monitored @ (0 | 1)] => {
+        [keys, database, node, flags @ 0..=3] => {
             let node = NodeNumber(node.try_into().ok()?);
-            (keys, database, Some(ScriptOrigin { node, is_monitored: monitored == 1 }))
+            (keys, database, Some(ScriptOrigin { node, is_monitored: flags & 1 != 0, yields: flags & 2 != 0 }))
         }
         _ => return None,
     };

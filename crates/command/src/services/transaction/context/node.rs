@@ -1,5 +1,6 @@
 //! What a script asks of the node that runs it, and of other nodes: INFO, PUBSUB, COMMAND and the like.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -22,6 +23,7 @@ use crate::admin::acl::Permissions;
 use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::errors::CommandError;
 use crate::request::work::Work;
+use crate::services::blocking::yielding::write_yield;
 use crate::services::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries, RunningCall};
 use crate::services::scripting::subscribers::RemoteReceivers;
 
@@ -55,6 +57,9 @@ pub(crate) trait NodeCommands: Send + Sync {
 
     /// How many subscribers of other nodes would get a message.
     fn remote_receivers(&self, message: Message<'_>) -> RemoteReceivers;
+
+    /// The keys with blocked clients whom a command with these arguments could overtake.
+    fn keys_at_risk(&self, spec: &'static CommandSpec, args: &[&[u8]]) -> BTreeSet<Bytes>;
 
     /// Has the other nodes report their subscribers.
     fn follow_subscribers(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
@@ -98,8 +103,7 @@ impl<'a> TransactionContext<'a> {
         caller: Caller<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
-        let node = self.node.and_then(Weak::upgrade);
-        let node = node.ok_or(CommandError::NotInUpdate(spec.name))?;
+        let node = self.node().ok_or(CommandError::NotInUpdate(spec.name))?;
         let Some(scope) = self.scope_without_locks() else { return Ok(()) };
         if !self.may_do(Work::Elements(args.len() * ELEMENTS_PER_ARGUMENT)) {
             return Ok(());
@@ -122,7 +126,7 @@ impl<'a> TransactionContext<'a> {
         name: &[u8],
         library: Option<&(Bytes, Version)>,
     ) -> Result<FoundFunction, CommandError> {
-        let node = self.node.and_then(Weak::upgrade).ok_or(CommandError::NotInUpdate("fcall"))?;
+        let node = self.node().ok_or(CommandError::NotInUpdate("fcall"))?;
         let is_behind = || library.is_some_and(|(name, version)| !node.libraries().has(name, *version));
         if is_behind() && (self.wait_for(|| node.catch_up_on_libraries()).is_none() || is_behind()) {
             return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
@@ -133,13 +137,41 @@ impl<'a> TransactionContext<'a> {
     /// How many subscribers of other nodes would get a message. To ask for their numbers may stop the run. A node that does
     /// not tell counts as one subscriber, since a script may take 0 for proof that nobody listens.
     pub(super) fn remote_receivers(&mut self, message: Message<'_>) -> usize {
-        let Some(node) = self.node.and_then(Weak::upgrade) else { return 0 };
+        let Some(node) = self.node() else { return 0 };
         let mut receivers = node.remote_receivers(message);
         if receivers.unknown_nodes > 0 && !std::mem::replace(&mut self.has_asked_for_subscribers, true) {
             self.wait_for(|| node.follow_subscribers());
             receivers = node.remote_receivers(message);
         }
         receivers.known + receivers.unknown_nodes
+    }
+
+    /// The node that runs the update, unless that is stopping.
+    pub(crate) fn node(&self) -> Option<Arc<dyn NodeCommands>> {
+        self.node.and_then(Weak::upgrade)
+    }
+
+    /// Notes that a script has used these keys ahead of their blocked clients. Those that had no value before the
+    /// update had nothing for them.
+    pub(crate) fn note_overtaken(&mut self, keys: BTreeSet<Bytes>) {
+        for key in keys {
+            let position = self.keys.position_of(&key);
+            if position.is_some_and(|position| self.keys[position].version_before(self.now).is_some()) {
+                self.overtaken.insert(key);
+            }
+        }
+    }
+
+    /// Replaces the reply that begins at `reply_at` if a complete run has overtaken blocked clients. The run is then
+    /// dropped in place of being [finished](Self::finish).
+    #[inline]
+    pub(crate) fn yield_if_overtaking(&self, out: &mut Vec<u8>, reply_at: usize) -> bool {
+        let yields = !self.overtaken.is_empty() && !self.is_stopped();
+        if yields {
+            out.truncate(reply_at);
+            write_yield(&self.overtaken, out);
+        }
+        yields
     }
 
     /// Notes that a watched key has changed.
