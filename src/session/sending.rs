@@ -1,4 +1,4 @@
-//! Sends the replies of a batch that the socket has not taken at once, with the large values that belong between their bytes.
+//! Sends the replies of a batch, with the large values that belong between their bytes.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -7,15 +7,17 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::config::QuorumErrors;
 use ringkv_base::memory::working::STALL_TIME;
 use ringkv_base::value::pieces::PIECE_BYTES;
-use ringkv_command::{KillToken, LargeContent, LargeValue, Pieces, Purpose, Server, Statistics, ValueHold};
+use ringkv_command::{KillToken, LargeContent, LargeValue, Pieces, Purpose, ReplyMode, Server, Statistics, ValueHold};
 use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
-use super::Session;
 use super::connection::REPLIES_NOT_READ;
+use super::disconnect::ignore_disconnect;
 use super::slow_reader::SlowReader;
+use super::{Session, buffers};
 
 /// How often a slow reader's values are compared with the store. Most replies are sent before the first time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -23,6 +25,60 @@ const OLD_VALUES_TOO_LARGE: &str =
     "it reads so slowly that the old values in its replies do not fit into the working memory";
 
 impl Session {
+    /// Sends the replies of the batch, unless the client has switched them off. Mostly the socket takes them at once.
+    #[inline]
+    pub(super) async fn send_replies(&mut self, killed: &KillToken) -> io::Result<()> {
+        let mut out = std::mem::take(&mut self.batch.out);
+        let large = self.batch.take_large();
+        let wants_replies = self.wants_replies();
+        // CLIENT REPLY SKIP ends once its command is complete.
+        if self.state.reply_mode == ReplyMode::Skipping && self.resume_at.is_none() {
+            self.state.reply_mode = ReplyMode::On;
+        }
+        let mut sent = Ok(());
+        if wants_replies && !self.held.is_empty() {
+            sent = Box::pin(self.hold(&out, large, killed)).await;
+        } else if wants_replies {
+            let taken = if large.is_empty() { self.connection.try_send(&out) } else { 0 };
+            Statistics::add(&self.server.statistics.output_bytes, taken);
+            if taken < out.len() || !large.is_empty() {
+                buffers::trim_output(&mut out);
+                sent = Box::pin(self.send(&out, taken, large, killed)).await;
+                // The requests of a client that has left are still served. A peer that closes its link gives them up.
+                if self.state.peer.is_none() {
+                    sent = sent.or_else(ignore_disconnect);
+                }
+            }
+        }
+        buffers::release_output(out);
+        sent
+    }
+
+    /// Whether the client wants the replies of the batch that has ended (CLIENT REPLY).
+    fn wants_replies(&self) -> bool {
+        matches!(self.state.reply_mode, ReplyMode::On | ReplyMode::SkipNext)
+    }
+
+    /// Whether the connection is to be closed in place of a NOQUORUM or INDETERMINATE among the batch's replies. If
+    /// so, only the replies before that error are left.
+    #[inline]
+    pub(super) fn closes_for_quorum_error(&mut self) -> bool {
+        self.batch.take_quorum_error().is_some_and(|at| self.closes_at(at))
+    }
+
+    #[cold]
+    fn closes_at(&mut self, error_at: usize) -> bool {
+        let choice = self.state.quorum_errors.unwrap_or_else(|| self.server.runtime_config.quorum_errors());
+        if choice == QuorumErrors::Reply || !self.wants_replies() {
+            return false;
+        }
+        tracing::debug!(client = self.client.id, address = %self.client.address, "closing for lack of a quorum");
+        self.batch.truncate(error_at);
+        // The error may be an element of a long MGET, and a message must not take its place.
+        ringkv_command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
+        true
+    }
+
     /// Sends `out` without its first `taken` bytes, with the `large` values at their places.
     pub(super) async fn send(
         &mut self,

@@ -10,6 +10,15 @@ use tokio::time::Instant;
 use super::lookahead::Lookahead;
 use super::turns;
 
+/// How a batch was served.
+#[derive(Clone, Copy)]
+pub(super) struct Measured {
+    /// When its dispatch began.
+    pub(super) began: Instant,
+    /// Whether its dispatch has left work for other nodes or threads.
+    pub(super) has_pending: bool,
+}
+
 /// Adds the batch to the node's statistics, and to the slow log if it was slow. A command that was alone in its
 /// batch took all the time; the commands of a pipeline share the time that none of them took alone.
 /// Returns whether it counts toward the node's activity.
@@ -20,7 +29,7 @@ pub(super) fn record_batch(
     state: &SessionState,
     requests: &Lookahead,
     batch: &mut RequestBatch,
-    (began, has_pending): (Instant, bool),
+    Measured { began, has_pending }: Measured,
     phases: Option<&mut PhaseTimer>,
 ) -> bool {
     let timer = &mut batch.timer;
@@ -36,10 +45,12 @@ pub(super) fn record_batch(
         });
         let shared = timer.finish(elapsed, &server.metrics);
         let mut took = if commands == 1 { elapsed } else { shared };
-        let (mut latency, mut busy) = (elapsed, elapsed);
+        let mut latency = elapsed;
+        let mut busy = elapsed;
         if let Some(phases) = phases.filter(|phases| !has_pending || phases.began != began) {
             let queued = began - phases.began;
-            (took, latency) = (took + queued, elapsed + queued);
+            took += queued;
+            latency += queued;
             busy = elapsed.saturating_sub(Duration::from_micros(phases.times.micros(Phase::Disk)));
         }
         if !has_pending && state.peer.is_none() {
@@ -61,9 +72,9 @@ pub(super) fn record_batch(
     is_activity
 }
 
-/// Shows the request that waits for the end of CLIENT PAUSE. Returns when that wait has begun.
+/// Shows the request that waits for the end of an obstacle. Returns when that wait has begun.
 #[cold]
-pub(super) fn begin_pause(client: &Client, state: &SessionState, requests: &Lookahead) -> Instant {
+pub(super) fn begin_wait(client: &Client, state: &SessionState, requests: &Lookahead) -> Instant {
     let now = Instant::now();
     if let Some((request, _)) = requests.current()
         && let Ok(spec) = table::resolve(request.args())
@@ -74,16 +85,21 @@ pub(super) fn begin_pause(client: &Client, state: &SessionState, requests: &Look
     now
 }
 
-/// The timer of a batch that has had to wait for its turn, for the end of a pause, for blocked clients, or for cold values.
-#[cold]
-pub(super) fn phases_after_turn(
-    client: &Client,
-    batch: &RequestBatch,
-    queued_at: Instant,
-    began: Instant,
-) -> PhaseTimer {
-    let mut phases = PhaseTimer::new(queued_at, Some(client.id));
-    let phase = if batch.blocked_clients.has_waited() { Phase::Queue } else { batch.cold.phase_of_wait() };
-    phases.spent_until(phase, began);
-    phases
+/// A wait that has preceded a batch: for its turn, or for the end of an obstacle.
+#[derive(Clone, Copy)]
+pub(super) struct Waited {
+    /// When the wait began.
+    pub(super) since: Instant,
+    /// The phase under which the slow log and the metrics show it.
+    pub(super) phase: Phase,
+}
+
+impl Waited {
+    /// The timer of the batch, which `began` when the wait ended.
+    #[cold]
+    pub(super) fn into_timer(self, client: &Client, began: Instant) -> PhaseTimer {
+        let mut phases = PhaseTimer::new(self.since, Some(client.id));
+        phases.spent_until(self.phase, began);
+        phases
+    }
 }

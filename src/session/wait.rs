@@ -14,13 +14,26 @@ use ringkv_base::util::phases::{Phase, PhaseTimer};
 use ringkv_command::{
     BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, WaitRequest,
 };
-use ringkv_command::{Purpose, holding};
+use ringkv_command::{Obstacle, Purpose, holding};
 use tokio::time::{Instant, sleep};
 
 use super::connection::{Connection, Received};
 use super::durability::{HELD_BYTES_MAX, await_disk};
 use super::read_ahead::InputLimits;
+use super::timing::Waited;
 use super::{BatchEnd, Session, log_loss, timing};
+
+/// A command that ends its batch, and runs on its own once the commands before it have their replies.
+pub(super) enum LoneCommand {
+    /// It has to ask the whole cluster, as KEYS does.
+    Deferred(Box<DeferredCommand>),
+    /// It may have to wait for other clients, as BLPOP does.
+    Blocking(Box<BlockingCommand>),
+    /// WAIT waits for other replicas.
+    Wait(Box<WaitRequest>),
+    /// SYNC sends a file.
+    Sync,
+}
 
 impl Session {
     /// Notes what the rules for hash tags mean for the next batch.
@@ -32,7 +45,6 @@ impl Session {
         }
         // A hold of all keys ends only after new rules are in force, so it is read first.
         self.batch.conditions.hold = self.server.node.membership.tags.hold();
-        self.batch.conditions.is_held = false;
         let rules = &self.server.replica.topology.tagging.rules;
         let mut requests = (self.requests.position()..).map_while(|position| self.requests.at(position));
         self.state.may_qualify = self.state.may_qualify
@@ -40,33 +52,32 @@ impl Session {
             || requests.any(|request| request.args().skip(1).any(|word| rules.tag_of(word).is_some()));
     }
 
-    /// Waits with a request that a change of these rules holds. Returns when the wait began.
-    pub(super) async fn wait_for_rules(&mut self, killed: &KillToken) -> Instant {
-        let began = timing::begin_pause(&self.client, &self.state, &self.requests);
-        tokio::select! {
-            biased;
-            () = holding::wait(&self.server, self.batch.conditions.hold) => {}
-            () = killed.killed(), if !killed.is_killed() => {}
-        }
-        began
-    }
-
-    /// Waits with a request that needs cold values, or room for new ones. Returns when the wait began.
-    pub(super) async fn wait_for_values(&mut self) -> Instant {
+    /// Waits until the obstacle of the next request is gone. `None` if the session is killed during CLIENT PAUSE.
+    pub(super) async fn wait_out(&mut self, obstacle: Obstacle, killed: &KillToken) -> Option<Waited> {
         let Self { server, client, state, requests, batch, .. } = self;
-        let began = timing::begin_pause(client, state, requests);
+        let since = timing::begin_wait(client, state, requests);
         let ahead = (requests.position()..).map_while(|position| requests.at(position));
-        batch.cold.wait(server, state, client.id, ahead).await;
-        began
-    }
-
-    /// Waits with a request that could overtake blocked clients. Returns when the wait began.
-    pub(super) async fn wait_for_blocked_clients(&mut self) -> Instant {
-        let Self { server, client, state, requests, batch, .. } = self;
-        let began = timing::begin_pause(client, state, requests);
-        let ahead = (requests.position()..).map_while(|position| requests.at(position));
-        batch.blocked_clients.wait(server, state, ahead).await;
-        began
+        let phase = match obstacle {
+            Obstacle::Pause => tokio::select! {
+                biased;
+                () = server.pause.wait_until_over() => Phase::Throttle,
+                () = killed.killed() => return None,
+            },
+            Obstacle::ChangeOfRules => tokio::select! {
+                biased;
+                () = holding::wait(server, batch.conditions.hold) => Phase::Throttle,
+                () = killed.killed(), if !killed.is_killed() => Phase::Throttle,
+            },
+            Obstacle::BlockedClients => {
+                batch.blocked_clients.wait(server, state, ahead).await;
+                Phase::Queue
+            }
+            Obstacle::ColdValues => {
+                batch.cold.wait(server, state, client.id, ahead).await;
+                Phase::Disk
+            }
+        };
+        Some(Waited { since, phase })
     }
 
     /// The quorum with which a read of any key sees the connection's own updates.
@@ -123,23 +134,24 @@ impl Session {
         }
     }
 
-    /// Serves the command at which a batch has ended, and waits for the disk. The batch `began` after it was `queued` for so long.
-    pub(super) async fn serve_last_command(
+    /// Serves the command at which a batch has ended, and waits for the disk. The batch `began` after it had been
+    /// `queued` for so long.
+    pub(super) async fn serve_lone_command(
         &mut self,
-        end: BatchEnd,
-        (began, queued): (Instant, Duration),
+        command: LoneCommand,
+        began: Instant,
+        queued: Duration,
         killed: &KillToken,
     ) -> io::Result<BatchEnd> {
         self.send_held(0, killed).await?;
         if !holding::uses_keys(self.batch.timer.current()) {
             self.client.progress.end_using_keys();
         }
-        let end = match end {
-            BatchEnd::Deferred(command) => return self.run_deferred(*command, began, queued).await,
-            BatchEnd::Blocked(command) => Box::pin(self.block(*command, killed)).await,
-            BatchEnd::Sync => Box::pin(self.sync(killed)).await,
-            BatchEnd::Wait(request) => Box::pin(self.wait(*request, killed)).await,
-            BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => end,
+        let end = match command {
+            LoneCommand::Deferred(command) => return self.run_deferred(*command, began, queued).await,
+            LoneCommand::Blocking(command) => Box::pin(self.block(*command, killed)).await,
+            LoneCommand::Sync => Box::pin(self.sync(killed)).await,
+            LoneCommand::Wait(request) => Box::pin(self.wait(*request, killed)).await,
         };
         if let Some(hold) = self.server.node.persistence.hold_replies(began) {
             await_disk(hold, &mut PhaseTimer::new(began, None)).await?;
@@ -154,9 +166,12 @@ impl Session {
         batch_began: Instant,
         queued: Duration,
     ) -> io::Result<BatchEnd> {
-        let (quorum, spec, reply_at) = (self.read_quorum(), self.batch.timer.current(), self.batch.out.len());
+        let quorum = self.read_quorum();
+        let spec = self.batch.timer.current();
+        let reply_at = self.batch.out.len();
         let Self { server, client, state, batch, requests, .. } = self;
-        let (request, database) = (requests.current().map(|(request, _)| request), Some(state.database));
+        let request = requests.current().map(|(request, _)| request);
+        let database = Some(state.database);
         let key = request.as_ref().and_then(|request| ringkv_command::first_key(state, (spec, request), database));
         let mut phases = PhaseTimer::new(Instant::now(), Some(client.id));
         phases.times.add(Phase::Throttle, queued);
@@ -186,7 +201,8 @@ impl Session {
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
     /// neither as the command's time nor for the slow log.
     async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
-        let (quorum, mut slots) = (self.read_quorum(), command.updated_slots());
+        let quorum = self.read_quorum();
+        let mut slots = command.updated_slots();
         // Sentinel tells by its last key which application a client belongs to.
         self.client.progress.begin_request(Instant::now(), (self.batch.timer.current().id, Some(command.first_key())));
         self.client.progress.end_request();

@@ -5,7 +5,7 @@ use ringkv_base::memory::job::NO_ROOM;
 use ringkv_peer::PeerRequest;
 
 use super::cold_values::values_of;
-use super::context::{Context, Flow};
+use super::context::{Context, Flow, Obstacle};
 use super::internal::needed_values;
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 
@@ -24,7 +24,7 @@ pub(super) fn hold_back(context: &mut Context<'_>, spec: &'static CommandSpec) -
         // A script or a transaction may not need all its values at once. It is refused later if it does.
         return if is_program { None } else { Some(refuse(context, spec)) };
     }
-    (!context.batch.cold.admits(server, adds_data, values)).then_some(Flow::Barrier)
+    (!context.batch.cold.admits(server, adds_data, values)).then_some(Flow::Hold(Obstacle::ColdValues))
 }
 
 /// Whether the request of a peer may be served now.

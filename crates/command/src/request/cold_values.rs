@@ -6,7 +6,6 @@ use ringkv_base::codec::Request;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::lanes::Owner;
-use ringkv_base::util::phases::Phase;
 use ringkv_cluster::node::{Loaded, Unloaded};
 use ringkv_peer::PeerRequest;
 use smallvec::SmallVec;
@@ -34,7 +33,6 @@ pub struct ColdWait {
 enum Next {
     #[default]
     Unchecked,
-    Waits,
     /// It does not wait a second time, so it cannot starve.
     HasWaited,
     IsRefused,
@@ -55,16 +53,6 @@ impl ColdWait {
         if self.is_in_use {
             self.loaded = Loaded::default();
         }
-    }
-
-    /// Whether the batch has ended at a request that has to [`wait`](Self::wait).
-    pub fn is_due(&self) -> bool {
-        self.next == Next::Waits
-    }
-
-    /// The phase in which the connection has waited before its next batch, if it has.
-    pub fn phase_of_wait(&self) -> Phase {
-        if self.next == Next::Unchecked { Phase::Throttle } else { Phase::Disk }
     }
 
     /// Waits for cooling, and loads the values of the first of these requests, and of as many others as can share that.
@@ -103,10 +91,9 @@ impl ColdWait {
     pub(super) fn admits(&mut self, server: &Server, adds_data: bool, values: impl FnOnce() -> Unloaded) -> bool {
         if std::mem::take(&mut self.next) == Next::HasWaited {
             self.is_cooling_behind = false;
-        } else if adds_data && self.is_cooling_behind || !values().try_load(&server.node.memory) {
-            self.next = Next::Waits;
+            return true;
         }
-        !self.is_due()
+        !(adds_data && self.is_cooling_behind) && values().try_load(&server.node.memory)
     }
 }
 

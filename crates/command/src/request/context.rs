@@ -20,15 +20,21 @@ use crate::services::blocking::BlockingCommand;
 
 /// The command being served, and what it works with.
 pub(crate) struct Context<'a> {
+    /// What all connections of this node share.
     pub(crate) server: &'a Server,
+    /// The connection as other connections see it, such as in CLIENT LIST.
     pub(crate) client: &'a Arc<Client>,
+    /// What the connection's earlier commands have set up, such as its database and its open transaction.
     pub(crate) state: &'a mut SessionState,
+    /// The command's name and its arguments.
     pub(crate) request: &'a Request<'a>,
     /// The slot of the first argument.
     pub(crate) slot: Slot,
     /// The argument at which to continue if an earlier batch has begun the command, otherwise 0.
     pub(crate) resume_at: usize,
+    /// The time at which the batch began, by which all its commands judge expiries.
     pub(crate) now: UnixMs,
+    /// The batch, which takes the command's reply or the work that it queues.
     pub(crate) batch: &'a mut RequestBatch,
 }
 
@@ -37,7 +43,8 @@ pub(crate) struct Context<'a> {
 pub enum Flow {
     /// Continues with the next command.
     Next,
-    /// The same, but this command and the later ones of the batch may be taken back, and dispatched again.
+    /// Continues with the next command. This one may have to block, and then it and all later ones of the batch are
+    /// taken back, and dispatched again.
     Tentative,
     /// Ends the batch, so that other clients are served before the next command.
     Yield,
@@ -46,6 +53,8 @@ pub enum Flow {
     /// Ends the batch. The next one dispatches this command again, because it has to see the effects of the commands
     /// before it.
     Barrier,
+    /// Ends the batch. The session waits until the obstacle is gone, and then dispatches this command again.
+    Hold(Obstacle),
     /// Ends the batch and runs this command on its own.
     Defer(Box<DeferredCommand>),
     /// Ends the batch and waits for other clients.
@@ -56,6 +65,19 @@ pub enum Flow {
     Sync,
     /// Ends the batch, sends the replies and closes the connection.
     Close,
+}
+
+/// What keeps a command from being served for now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// CLIENT PAUSE covers it.
+    Pause,
+    /// The rules for hash tags are changing, and its keys may move.
+    ChangeOfRules,
+    /// It could overtake clients that are blocked on its keys.
+    BlockedClients,
+    /// Its values have to be loaded from the disk, or others have to move there first.
+    ColdValues,
 }
 
 impl Flow {
@@ -79,7 +101,8 @@ impl Flow {
 impl Context<'_> {
     /// Selects the database of the connection.
     pub(crate) fn set_database(&mut self, database: Database) {
-        (self.state.database, self.state.may_qualify) = (database, true);
+        self.state.database = database;
+        self.state.may_qualify = true;
         self.client.update_info(|info| info.database = database);
     }
 
@@ -120,7 +143,7 @@ pub struct WaitRequest {
 }
 
 impl WaitRequest {
-    /// The same without waiting: the reply is the number of replicas at the moment.
+    /// This request without its wait: the reply is the number of replicas at the moment.
     pub(crate) fn at_once(self) -> Self {
         Self { replicas: 0, local_disk: self.local_disk.map(|_| false), ..self }
     }

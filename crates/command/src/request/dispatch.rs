@@ -1,5 +1,9 @@
 //! Dispatches requests to the code that serves them.
 //!
+//! [`dispatch`] looks a request up in the command table, and [`Context::run`] calls the code that serves it. Between
+//! the two lie steps that most requests skip: the checks of a restricted connection (`admission.rs`), the
+//! replacement of names by keys, and the timing of a single command.
+//!
 //! A command on data is served as its specification says. Only a command that needs the node or the connection has a
 //! match arm, with a single call. So have GET, SET and the other plain reads and writes, which need no update.
 
@@ -60,24 +64,28 @@ pub fn dispatch(
     now: UnixMs,
     batch: &mut RequestBatch,
 ) -> Flow {
-    let Invocation { request, slot, resume_at: from } = invocation;
+    let Invocation { request, slot, resume_at } = invocation;
     let spec = match table::resolve(request.args()) {
         Ok(spec) => spec,
         Err(error) => return dispatch_unknown(error, server, state, request, batch),
     };
+
+    // A command may have to be refused, queued for EXEC or held back. Mostly one test shows that none of this applies.
     let is_restricted = state.may_qualify
         | state.transaction.is_some()
         | state.subscriber.is_some()
         | batch.conditions.checks_each_command
         | batch.cold.is_in_use
         || batch.conditions.has_blocked_clients && blocking::may_meet_blocked_key(spec);
-    let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
+    let mut context = Context { server, client, state, request, slot, resume_at, now, batch };
     if (is_restricted || context.state.login.needs_check() && !context.state.login.has_shortcut(spec.id, request))
         && let Some(flow) = dispatch_restricted(spec, &mut context)
     {
         return flow;
     }
-    if !spec.batch_timed || from > 0 || server.metrics.monitors.any() {
+
+    // Quick commands are timed together with their batch, since reading the clock would take as long as they do.
+    if !spec.batch_timed || resume_at > 0 || server.metrics.monitors.any() {
         let dispatch = if spec.is_internal() { dispatch_peer_command } else { dispatch_timed };
         return dispatch(spec, &mut context);
     }
@@ -88,8 +96,8 @@ pub fn dispatch(
     flow
 }
 
-/// Rejects or queues a command of a connection that has not authenticated, has limited permissions or has sent MULTI,
-/// and serves one whose keys are tracked or have events; `None` if it is to be served as usual.
+/// Takes a command through all checks. It may be refused, queued for EXEC or held back, or be served here because its
+/// keys are tracked or have events. `None` if it is to be served as usual.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     if context.batch.conditions.checks_each_command && context.must_send_replies_first() {
@@ -131,7 +139,8 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
     }
 }
 
-/// As [`dispatch`], with keys in place of the names in the request; `None` if these are the same.
+/// Dispatches the request again with keys in place of its names. A key is a name with the prefixes of its database and
+/// its hash tag. `None` if no name has a prefix.
 fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     let Context { server, client, resume_at, now, .. } = *context;
     // A long command takes many batches, and to examine all its names in each of them would take quadratic time.
@@ -153,7 +162,7 @@ fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> 
     Some(flow)
 }
 
-/// As [`dispatch`], for a request that matches no command in the table.
+/// Refuses a request that matches no command in the table.
 #[cold]
 #[inline(never)]
 fn dispatch_unknown(
@@ -178,18 +187,18 @@ fn dispatch_unknown(
     reject(&error, None, server, state, request, batch)
 }
 
-/// As [`dispatch`], for a command of a peer: it is neither timed nor shown to monitors.
+/// Serves a command of a peer. It is neither timed nor shown to monitors.
 #[inline(never)]
 fn dispatch_peer_command(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow {
     context.serve(spec, |context| peer_commands::dispatch(context, spec))
 }
 
-/// As [`dispatch`], for commands that are timed individually, continue from an earlier batch, or are shown to a
-/// monitor.
+/// Serves a command that is timed individually, continues from an earlier batch, or is shown to a monitor.
 #[inline(never)]
 fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow {
-    let Context { server, client, request, resume_at: from, .. } = *context;
-    // Its destination may be in another database.
+    let Context { server, client, request, resume_at, .. } = *context;
+    let is_first_part = resume_at == 0;
+    // The destination of COPY may be in another database.
     if spec.id == CommandId::Copy
         && let Some(flow) = dispatch_qualified(spec, context)
     {
@@ -200,11 +209,13 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
     if spec.is_slow() && !may_be_long && request.frame_len() > SLOW_REQUEST_BYTES_MAX {
         return reject(&CommandError::TooLong(spec.name), Some(spec), server, context.state, request, context.batch);
     }
-    let is_watched = server.metrics.monitors.any();
-    if is_watched && let Err(error) = monitor::check_allowed(context.state, spec) {
+    let is_monitored = server.metrics.monitors.any();
+    if is_monitored && let Err(error) = monitor::check_allowed(context.state, spec) {
         return reject(&error, Some(spec), server, context.state, request, context.batch);
     }
-    let (began, pending) = (Instant::now(), context.batch.reply_count());
+
+    let began = Instant::now();
+    let pending_before = context.batch.reply_count();
     let flow = context.serve(spec, |context| {
         let flow = if context.is_notified_write(spec) {
             context.write_by_updates(spec)?
@@ -219,15 +230,17 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
         Ok(if flow == Flow::Next && spec.is_slow() { Flow::Yield } else { flow })
     });
     let batch = &mut *context.batch;
-    if is_watched && from == 0 && flow != Flow::Barrier {
+    if is_monitored && is_first_part && flow != Flow::Barrier {
         monitor::broadcast(server, client, spec, request);
     }
+
+    // A command whose reply is still pending enters the slow log with its batch, and any other one now.
     let elapsed = began.elapsed();
     match record_time(&flow, Some(elapsed), batch) {
-        Some(took) if from == 0 && batch.reply_count() > pending => batch.timer.time_of_pending += took,
+        Some(took) if is_first_part && batch.reply_count() > pending_before => batch.timer.time_of_pending += took,
         Some(took) => {
             let times =
-                if from > 0 { std::mem::take(&mut batch.timer.unfinished_waits) } else { PhaseTimes::default() };
+                if is_first_part { PhaseTimes::default() } else { std::mem::take(&mut batch.timer.unfinished_waits) };
             if server.metrics.slow_log.is_slow(took) {
                 let phases = Some(&PhaseTimer { times, ..PhaseTimer::new(began, None) });
                 let served = Served { spec, request, database: None, others: 0, took, phases };
@@ -245,7 +258,9 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
 #[inline(never)]
 fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch) -> Option<Duration> {
     match flow {
-        Flow::Barrier | Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Sync => batch.timer.discard_last(),
+        Flow::Barrier | Flow::Hold(_) | Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Sync => {
+            batch.timer.discard_last();
+        }
         Flow::Resume(_) => batch.timer.suspend(elapsed.unwrap_or_default()),
         Flow::Next | Flow::Tentative | Flow::Yield | Flow::Close => {
             return elapsed.map(|own| batch.timer.end_timed(own));
@@ -327,7 +342,7 @@ impl Context<'_> {
         flow
     }
 
-    /// Calls the command's handler. Not inlined, so that the code around it fits into the session's loop.
+    /// Calls the code that serves the command. It is not inlined, so that the code around it fits into the session's loop.
     #[inline(never)]
     pub(crate) fn run(&mut self, spec: &'static CommandSpec) -> Result<Flow, CommandError> {
         use CommandId as Id;
@@ -406,7 +421,7 @@ impl Context<'_> {
         }
     }
 
-    /// As [`Self::run`], for the commands for operators. They stand apart to keep that function's stack frame small.
+    /// Calls the code that serves a command for operators. These stand apart to keep the frame of [`Self::run`] small.
     #[inline(never)]
     fn run_admin(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         use CommandId as Id;

@@ -108,7 +108,7 @@ async fn serve(
                 wait::reply_in_script(&request, &mut batch.out);
                 return Ok(());
             }
-            Flow::Barrier | Flow::Tentative | Flow::Block(_) | Flow::Sync | Flow::Close => {
+            Flow::Barrier | Flow::Hold(_) | Flow::Tentative | Flow::Block(_) | Flow::Sync | Flow::Close => {
                 return Err(CommandError::NotInUpdate(spec.name));
             }
         }

@@ -37,8 +37,6 @@ pub struct Conditions {
     pub requests_left: usize,
     /// Which requests have to wait for a change of the rules for hash tags.
     pub hold: Option<Hold>,
-    /// Whether the batch has ended at a request that `hold` names.
-    pub is_held: bool,
 }
 
 impl Conditions {

@@ -24,7 +24,7 @@ use crate::catalog::spec::{CommandId, CommandSpec};
 use crate::data::key::objects;
 use crate::errors::CommandError;
 use crate::request::cold_admission;
-use crate::request::context::{Context, Flow};
+use crate::request::context::{Context, Flow, Obstacle};
 use crate::services::{blocking, capture, notifications, scripting, search};
 
 use super::{slow_deltas, value_transfer};
@@ -48,7 +48,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     server.replica.note_request(peer, now);
     let request = PeerRequest::parse(context.request).map_err(|error| CommandError::text(format!("ERR {error}")))?;
     if context.batch.cold.is_in_use && !cold_admission::admits_peer(context, &request) {
-        return Ok(Flow::Barrier);
+        return Ok(Flow::Hold(Obstacle::ColdValues));
     }
     context.batch.acks.note(&request);
     let out = &mut context.batch.out;

@@ -15,7 +15,7 @@ use crate::admin::client::state::SessionState;
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::catalog::table;
 use crate::integer::parse_i64;
-use crate::request::context::{Context, Flow};
+use crate::request::context::{Context, Flow, Obstacle};
 use crate::server::Server;
 
 use super::clients::BlockedClients;
@@ -25,8 +25,6 @@ use super::precedence::{await_queues, has_nobody_to_serve};
 /// A connection's wait for blocked clients.
 #[derive(Debug, Default)]
 pub struct BlockedClientsWait {
-    /// Whether the batch has ended at a request that has to wait.
-    is_due: bool,
     /// Whether the first request of this batch has waited. It does not wait a second time, so it cannot starve.
     has_waited: bool,
     /// The keys whose blocked clients were served just before this batch, and to which it has pushed nothing since.
@@ -34,18 +32,6 @@ pub struct BlockedClientsWait {
 }
 
 impl BlockedClientsWait {
-    /// Whether the batch has ended at a request that has to [`wait`](Self::wait).
-    #[must_use]
-    pub fn is_due(&self) -> bool {
-        self.is_due
-    }
-
-    /// Whether the connection has waited before this batch.
-    #[must_use]
-    pub fn has_waited(&self) -> bool {
-        self.has_waited
-    }
-
     /// Waits until the blocked clients are served whom any of these requests could overtake.
     pub async fn wait(&mut self, server: &Server, state: &SessionState, requests: impl Iterator<Item = Request<'_>>) {
         let mut keys = BTreeSet::new();
@@ -60,7 +46,6 @@ impl BlockedClientsWait {
                 break;
             }
         }
-        self.is_due = false;
         self.has_waited = true;
         self.served_keys.clone_from(&keys);
         await_queues(server, keys, state.is_strict()).await;
@@ -97,8 +82,7 @@ pub(crate) fn hold_back(context: &mut Context<'_>, spec: &'static CommandSpec) -
     let is_clear = |key: &Bytes| wait.served_keys.contains(key) || trusts_own_copy && has_nobody_to_serve(server, key);
     let has_waited = wait.has_waited && !follows_commands;
     if !has_waited && !keys_at_risk(server, context.state, spec, request).iter().all(is_clear) {
-        wait.is_due = true;
-        return Some(Flow::Barrier);
+        return Some(Flow::Hold(Obstacle::BlockedClients));
     }
     let may_push = spec.flags.intersects(Flags::DENYOOM.union(Flags::COUNTED_KEYS))
         || matches!(spec.id, CommandId::Exec | CommandId::Rename | CommandId::RenameNx | CommandId::Move);

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::admin::client::progress::Progress;
 use crate::catalog::spec::{CommandId, CommandSpec, Group};
 use crate::catalog::table;
-use crate::request::context::{Context, Flow};
+use crate::request::context::{Context, Flow, Obstacle};
 use crate::server::Server;
 
 /// Whether a command reads or writes any key.
@@ -62,10 +62,7 @@ pub(crate) fn hold_back(context: &mut Context<'_>, spec: &CommandSpec) -> Option
     if !has_to_wait {
         return None;
     }
-    let Some(error) = refusal(server) else {
-        context.batch.conditions.is_held = true;
-        return Some(Flow::Barrier);
-    };
+    let Some(error) = refusal(server) else { return Some(Flow::Hold(Obstacle::ChangeOfRules)) };
     if context.state.transaction.take().is_some() {
         context.state.unwatch();
     }

@@ -274,6 +274,7 @@ async fn serve_alone(
                 client.kill_token.kill();
                 break None;
             }
+            Flow::Hold(_) => unreachable!("this batch has looked up no obstacle"),
             Flow::Sync => unreachable!("SYNC is never queued"),
             Flow::Tentative | Flow::Block(_) => unreachable!("commands on keys are part of the update"),
             Flow::Barrier => unreachable!("no command is before this one in its batch"),
