@@ -1,5 +1,5 @@
-//! Serves one batch of requests. [`Session::serve_batch`] tells the stages: the commands are dispatched, the plan runs
-//! that they have left, the disk gets the changes, and the replies leave.
+//! Serves one batch of requests. [`Session::serve_batch`] has four steps. It dispatches the commands, runs the work
+//! that they have queued, waits for the disk, and sends the replies.
 
 use std::io;
 use std::pin::pin;

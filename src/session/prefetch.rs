@@ -39,7 +39,8 @@ pub(super) fn disable_briefly() {
     PREFETCH_QUEUE.with(PrefetchQueue::disable_briefly);
 }
 
-/// Whether a batch's only operation may be sent with those of other clients, and no session had a long batch just now.
+/// Whether a batch's only write waits for those of other clients, to leave in one message. After a long batch on this
+/// thread a few writes do not wait, and each call counts as one of them.
 #[inline]
 pub(super) fn decide_to_coalesce(
     coordinator: &ConsistentHashingKvStore,

@@ -40,15 +40,15 @@ impl Session {
     #[inline(never)]
     pub(super) fn look_up_rules(&mut self) {
         if self.state.peer.is_some() {
-            self.batch.conditions.hold = None;
+            self.batch.conditions.change_of_rules = None;
             return;
         }
         // A hold of all keys ends only after new rules are in force, so it is read first.
-        self.batch.conditions.hold = self.server.node.membership.tags.hold();
+        self.batch.conditions.change_of_rules = self.server.node.membership.tags.hold();
         let rules = &self.server.replica.topology.tagging.rules;
         let mut requests = (self.requests.position()..).map_while(|position| self.requests.at(position));
         self.state.may_qualify = self.state.may_qualify
-            || self.batch.conditions.hold.is_some()
+            || self.batch.conditions.change_of_rules.is_some()
             || requests.any(|request| request.args().skip(1).any(|word| rules.tag_of(word).is_some()));
     }
 
@@ -65,7 +65,7 @@ impl Session {
             },
             Obstacle::ChangeOfRules => tokio::select! {
                 biased;
-                () = holding::wait(server, batch.conditions.hold) => Phase::Throttle,
+                () = holding::wait(server, batch.conditions.change_of_rules) => Phase::Throttle,
                 () = killed.killed(), if !killed.is_killed() => Phase::Throttle,
             },
             Obstacle::BlockedClients => {

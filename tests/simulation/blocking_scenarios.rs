@@ -243,6 +243,23 @@ async fn a_script_that_only_pushes_does_not_wait_for_blocked_clients() {
     assert!(beside_workers <= alone + 5 * ROUND_TRIP, "{beside_workers:?}, and {alone:?} alone");
 }
 
+/// A job queue trims its stream of events with each job, while a listener waits for that stream.
+#[tokio::test(start_paused = true)]
+async fn a_script_that_trims_nothing_does_not_wait_for_the_readers_of_a_stream() {
+    const TRIM: &str = "EVAL redis.call('EXISTS',KEYS[1])return(redis.call('XTRIM',KEYS[1],'MAXLEN',9)) 1 events";
+    let cluster = distant_cluster(3, 2).await;
+    cluster.call(0, "XADD events * name added").await;
+    let time_of_trim = async || {
+        sleep(Duration::from_secs(1)).await;
+        let began = Instant::now();
+        assert_eq!(cluster.call(0, TRIM).await, ClientReply::value(":0"));
+        began.elapsed()
+    };
+    let alone = time_of_trim().await;
+    let _listener = block(&cluster, [1].into_iter(), "XREAD BLOCK 0 STREAMS events $").await;
+    assert!(time_of_trim().await <= alone);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_readers_of_a_stream_get_an_entry_before_it_is_removed() {
     const ADD: &str = "XADD $k 1-1 name job";

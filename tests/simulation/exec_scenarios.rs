@@ -38,8 +38,8 @@ async fn read_during(cluster: &TestCluster, commands: &[&str], read: &str) -> (S
 async fn no_reader_finds_the_keys_between_two_commands_of_a_transaction() {
     for nodes in [3, 5] {
         let cluster = distant_cluster(nodes, 2).await;
-        for between in ["FLUSHDB", "FLUSHALL", "DBSIZE", "KEYS *", "OBJECT IDLETIME c", "FUNCTION FLUSH", "HELLO 2"] {
-            cluster.call(0, "MSET a old b old c old").await;
+        for between in ["FLUSHDB", "FLUSHALL", "DBSIZE", "KEYS *", "FT._LIST", "FUNCTION FLUSH", "HELLO 2"] {
+            cluster.call(0, "MSET a old b old").await;
             let commands = ["SET a new", between, "MSET a new b new"];
             let (reply, seen) = read_during(&cluster, &commands, "MGET a b").await;
             assert!(reply.starts_with("*3") && !reply.contains("\n-"), "{nodes} nodes, {between}: {reply}");
@@ -75,8 +75,17 @@ async fn a_transaction_whose_flush_lacks_a_quorum_has_no_effect() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_hello_leaves_the_protocol_of_the_later_replies() {
+    let cluster = distant_cluster(3, 2).await;
+    for (hello, nil) in [("HELLO 3", "_"), ("HELLO 3 AUTH nobody wrong", "$-1"), ("HELLO 3 SETNAME", "$-1")] {
+        let reply = cluster.connect(0).last_reply(&["MULTI", "SET a 1", hello, "GET missing", "EXEC"]).await;
+        assert_eq!(reply.lines().last(), Some(nil), "{hello}: {reply}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_changed_watched_key_keeps_a_library_from_being_loaded() {
-    const LOAD: &str = "FUNCTION LOAD \"#!lua name=lib\\nredis.register_function('one', function() return 1 end)\"";
+    const LOAD: &str = "FUNCTION LOAD \"#!lua name=lib\nredis.register_function('one', function() return 1 end)\"";
     let cluster = distant_cluster(3, 2).await;
     let mut client = cluster.connect(0);
     let commands = ["MULTI", "SET a 1", LOAD, "FCALL one 0", "EXEC"];

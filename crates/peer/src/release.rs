@@ -13,7 +13,8 @@
 //! * It does not know [`PeerReply::Unsure`](crate::PeerReply::Unsure), and so is told that a key has no value even if
 //!   the replica may have missed its move (`replica/requests/reads.rs`).
 //! * Its scripts list their node's own keys after a barrier, so a call names the node of its client
-//!   (`coordinator/update/request/mod.rs`).
+//!   (`coordinator/update/request/mod.rs`, `command/services/transaction/run.rs`).
+//! * As a proposer it passes over HELLO in a transaction, whose later commands then reply in the former protocol.
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //!
 //! # What 0.6.0 needs

@@ -2,8 +2,9 @@
 //!
 //! There is no leader, so every node does this for every key. All that one batch of a client's pipeline needs from a
 //! peer is sent as one message and gets one response (`PendingBatch`). Mostly replies are only counted; otherwise
-//! plain state machines determine whether they make a quorum (`write.rs`, `read.rs`). What needs no peer does not get
-//! this far: `ConsistentHashingKvStore::read_local` and [`ConsistentHashingKvStore::write_local`] serve it at once.
+//! plain state machines determine whether they make a quorum (`writes/write.rs`, `reads/read.rs`). What needs no peer
+//! does not get this far: `ConsistentHashingKvStore::read_local` and [`ConsistentHashingKvStore::write_local`] serve it
+//! at once. Updates, such as HSET and EXEC, go through the [`UpdateEngine`] instead.
 
 mod batch;
 mod claims;
@@ -78,11 +79,12 @@ pub use update::{Guess, KILLED, Registration, Seen};
 pub use cluster::written_slots::WrittenSlots;
 pub use writes::further_copies::{check_reachable, ensure_copies};
 
-/// A key-value store that keeps each key on the N nodes that the ring names. Every node serves every key.
+/// The coordinator of this node. It sends the reads and writes of clients to the N nodes that the ring names for their
+/// keys, so every node serves every key.
 pub struct ConsistentHashingKvStore {
     /// This node.
     pub node: Arc<Node>,
-    /// Its replica.
+    /// This node's own copies of keys.
     pub replica: Arc<Replica>,
     /// The links to the other nodes.
     pub peers: Arc<dyn NodeCommunicator>,
@@ -91,6 +93,7 @@ pub struct ConsistentHashingKvStore {
     stamp_lock: Mutex<InFlightWrites>,
     /// The next group of single writes, which leave as one batch.
     next_group: Mutex<WriteGroup>,
+    /// The checks of versions that strict reads wait for.
     checks: Checks,
     /// The keys that nodes have claimed, for which other requests have to wait.
     pub claims: claims::Claims,

@@ -1,4 +1,6 @@
-//! Decides whether a command is served, queued for EXEC or refused. Only restricted connections pass all of it.
+//! Decides whether a command is served, queued for EXEC or refused.
+//!
+//! Most commands skip this. Dispatch comes here only if a check may apply, as after MULTI or for a limited user.
 
 use ringkv_base::codec::reply;
 use ringkv_base::memory::working::SMALL_BYTES;
@@ -17,7 +19,7 @@ use crate::errors::CommandError;
 use crate::services::pubsub;
 use crate::services::transaction::is_in_update;
 
-/// The treatment of a restricted connection's command that is not refused.
+/// What becomes of a command that is not refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Disposition {
     /// It is served now.
@@ -63,7 +65,7 @@ impl Context<'_> {
         }
         let selected = |word| parse_database(word).and_then(|database| databases::admit(self.server, database)).ok();
         transaction.push(spec, self.request, selected)?;
-        // The others are counted and shown when EXEC serves them.
+        // A step of the update is counted and shown to monitors now, and any other command when EXEC serves it.
         if is_in_update(spec) {
             self.batch.timer.begin(spec);
             if self.server.metrics.monitors.any() {

@@ -46,7 +46,7 @@ pub enum Flow {
     /// Continues with the next command. This one may have to block, and then it and all later ones of the batch are
     /// taken back, and dispatched again.
     Tentative,
-    /// Ends the batch, so that other clients are served before the next command.
+    /// Ends the batch after this command, so that other clients are served before the next one.
     Yield,
     /// Ends the batch. The next one continues this command at the given argument.
     Resume(usize),

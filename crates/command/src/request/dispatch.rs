@@ -103,7 +103,7 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
     if context.batch.conditions.checks_each_command && context.must_send_replies_first() {
         return Some(Flow::Barrier);
     }
-    if context.batch.conditions.hold.is_some()
+    if context.batch.conditions.change_of_rules.is_some()
         && let Some(flow) = holding::hold_back(context, spec)
     {
         return Some(flow);

@@ -17,7 +17,8 @@ use super::context::{Context, Flow};
 use super::updates::{Route, run_batch};
 use crate::server::Server;
 
-/// Serves a command that reads the keys at `positions`. If it `is_brief`, it does without long strings.
+/// Serves a command that reads the keys at `positions`. If it `is_brief`, as STRLEN is, a replica sends only the summary
+/// of a long string.
 #[inline(never)]
 pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyKind, is_brief: bool) -> Flow {
     let Context { request, slot, .. } = *context;
@@ -29,6 +30,7 @@ pub(crate) fn serve(context: &mut Context<'_>, positions: &[usize], kind: ReplyK
     } else if context.batch.read_has_to_wait(slot) {
         return context.follow_with(slot_at(positions[0]), positions);
     }
+    // Several reads have to be of one moment. If they turn out not to be, this command is repeated as an update.
     if positions.len() > 1 || !context.batch.work.operations.is_empty() {
         context.batch.push_repeatable(as_update(context));
     }

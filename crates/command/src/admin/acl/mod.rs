@@ -30,7 +30,7 @@ pub(crate) use peers::{check_claim, needs_dialback};
 pub(crate) use permissions::Permissions;
 pub use replication::replicate_users;
 pub(crate) use replication::serve_peer;
-pub(crate) use session::{allows, authenticate, check, check_again, check_index, log_out, require};
+pub(crate) use session::{accepts_password, allows, authenticate, check, check_again, check_index, log_out, require};
 pub use users::{Users, UsersError};
 
 /// The user of a connection that has not named another one.

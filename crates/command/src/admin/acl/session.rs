@@ -19,7 +19,7 @@ use super::log::DenialReason;
 use super::login::{Authentication, BEFORE_LOADING, Login};
 use super::permissions::Denial;
 use super::user::hash;
-use super::users::Users;
+use super::users::{Account, Users};
 
 impl SessionState {
     fn set_login(&mut self, login: Login, client: &Client) {
@@ -64,9 +64,7 @@ impl SessionState {
 
 /// Logs the connection in if `password` is one of the user `name`. Otherwise its state does not change.
 pub(crate) fn authenticate(context: &mut Context<'_>, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
-    // It is hashed first, so that the time taken hardly reveals whether the user exists.
-    let (users, hash) = (context.server.users(), hash(password));
-    let Some(account) = users.get(name).filter(|account| account.user.accepts(&hash)) else {
+    let Some(account) = accepted_account(context.server, name, password) else {
         tracing::debug!(client = context.client.id, address = %context.client.address, "wrong password");
         log_denial(context, DenialReason::Auth, context.request.arg(0), name);
         return Err(CommandError::WrongPassword);
@@ -74,6 +72,18 @@ pub(crate) fn authenticate(context: &mut Context<'_>, name: &[u8], password: &[u
     let login = Login::new(account, Authentication::Explicit, context.state.login.generation);
     context.state.set_login(login, context.client);
     Ok(())
+}
+
+/// Whether the user `name` could log in with this password. Nothing is logged.
+pub(crate) fn accepts_password(server: &Server, name: &[u8], password: &[u8]) -> bool {
+    accepted_account(server, name, password).is_some()
+}
+
+/// The account of the user `name`, if that accepts the password.
+fn accepted_account(server: &Server, name: &[u8], password: &[u8]) -> Option<Arc<Account>> {
+    // It is hashed first, so that the time taken hardly reveals whether the user exists.
+    let hash = hash(password);
+    server.users().get(name).filter(|account| account.user.accepts(&hash))
 }
 
 /// Gives the connection the login of a new one.

@@ -8,13 +8,14 @@
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
+use bytes::Bytes;
 use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::config::ClientView;
 use ringkv_base::database::Database;
 use ringkv_base::redis_version::RedisVersion;
 use smallvec::SmallVec;
 
-use crate::admin::acl::{self, DEFAULT_USER, authenticate};
+use crate::admin::acl::{self, DEFAULT_USER, accepts_password, authenticate};
 use crate::catalog::spec::{CommandSpec, Flags, Module};
 use crate::errors::CommandError;
 use crate::integer::parse_i64;
@@ -95,6 +96,22 @@ pub(crate) fn hello(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     set_protocol(context, protocol);
     write_hello_reply(context);
     Ok(Flow::Next)
+}
+
+/// The protocol that HELLO is going to choose with these words. `None` if it names none, or is going to be refused.
+pub(crate) fn protocol_after_hello(server: &Server, words: &[Bytes]) -> Option<Protocol> {
+    let protocol = parse_protocol(words.get(1)?).ok()?;
+    let mut options = &words[2..];
+    while let [option, values @ ..] = options {
+        options = match values {
+            [user, password, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
+                accepts_password(server, user, password).then_some(rest)?
+            }
+            [name, rest @ ..] if option.eq_ignore_ascii_case(b"setname") => commands::printable(name).map(|_| rest)?,
+            _ => return None,
+        };
+    }
+    Some(protocol)
 }
 
 /// AUTH, with a password or with a user and a password.

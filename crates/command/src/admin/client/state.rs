@@ -43,7 +43,7 @@ pub struct SessionState {
     pub authenticated: bool,
     /// The database that SELECT has chosen.
     pub database: Database,
-    /// False if the names in the current batch are known to be their own keys.
+    /// Whether a name in this batch may need the prefix of a database or a hash tag to become its key.
     pub may_qualify: bool,
     /// Whether the names in the request that was examined last are its keys already.
     pub(crate) names_are_keys: bool,

@@ -29,14 +29,16 @@ pub struct Conditions {
     pub(crate) has_blocked_clients: bool,
     /// Which commands of the batch keep their order.
     pub(crate) order: PipelineOrder,
-    /// Whether reads see every acknowledged write, and are of one moment. The operations are then all reads, or all writes.
+    /// Whether the batch's reads see every acknowledged write and show one moment, as with the default R. Such a batch
+    /// never has both reads and plain writes among its operations.
     pub reads_strictly: bool,
     /// Whether the reply of the batch becomes an element of the reply to EXEC, among which no message may stand.
     pub(crate) is_within_exec: bool,
-    /// How many requests had been decoded and not served when the batch began.
+    /// How many decoded requests were waiting when the batch began. More than one means a pipeline, whose SETs become
+    /// updates to keep their order.
     pub requests_left: usize,
-    /// Which requests have to wait for a change of the rules for hash tags.
-    pub hold: Option<Hold>,
+    /// The requests that have to wait while the rules for hash tags change. It is `None` if no change is under way.
+    pub change_of_rules: Option<Hold>,
 }
 
 impl Conditions {

@@ -92,7 +92,7 @@ pub struct RequestBatch {
     pub(crate) work: Work,
     /// The messages that the batch publishes.
     pub(crate) messages: Messages,
-    /// The commands at the end of the batch that share their requests to other nodes.
+    /// The joined commands: several of one name, such as WATCH, that end the batch and ask the other nodes together.
     pub(crate) joined: Option<Box<Joined>>,
     /// The blocking commands of the batch, which may be taken back. It is set from the connection's first one on.
     tentative: Option<Box<Tentative>>,

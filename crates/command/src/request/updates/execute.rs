@@ -1,4 +1,4 @@
-//! Has the engine carry out updates, and makes their results into replies.
+//! Gives updates to the coordinator's `UpdateEngine` in the client's order, and returns their results.
 
 use std::sync::Arc;
 

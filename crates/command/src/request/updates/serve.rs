@@ -43,7 +43,8 @@ impl Context<'_> {
         route(place, || self.batch.earlier(slots))
     }
 
-    /// Whether an update of keys that are not known yet may have to wait for the next batch.
+    /// Whether EXEC has to begin the next batch. Without replication it may run during dispatch, and would then overtake
+    /// the work that this batch has queued.
     pub(crate) fn may_have_to_wait(&self) -> bool {
         self.server.replica.topology.is_unreplicated()
             && route(Place::Here, || self.batch.earlier(|| None::<[Slot; 0]>)) == Route::NextBatch

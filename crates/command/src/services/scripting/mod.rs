@@ -237,7 +237,7 @@ fn prepare(
 
 /// The call of a script that only passes on this command of a transaction, and its reply. The command's permissions
 /// were checked when it was queued, and it adds no data, so it may run while memory is full.
-pub(crate) fn call_of_command(database: Database, words: &[Bytes]) -> ScriptCall {
+pub(crate) fn call_of_command(database: Database, words: &[Bytes], origin: Option<ScriptOrigin>) -> ScriptCall {
     ScriptCall {
         code: ScriptCode::Text(Bytes::from_static(b"return redis.pcall(unpack(ARGV))")),
         digest: None,
@@ -247,7 +247,7 @@ pub(crate) fn call_of_command(database: Database, words: &[Bytes]) -> ScriptCall
         database,
         key_count: 0,
         words: words.to_vec(),
-        origin: None,
+        origin,
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::admin::acl::Permissions;
 use crate::admin::metrics::ScriptTrace;
-use crate::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::catalog::table;
 use crate::data::key::qualify;
 use crate::errors::{CommandError, OUT_OF_MEMORY};
@@ -149,6 +149,7 @@ impl ScriptHost<'_, '_> {
     ) -> Result<(), CommandError> {
         use CommandId as Id;
         let Self { ref mut context, database, .. } = *self;
+        let reply_at = out.len();
         match spec.id {
             Id::Select => {
                 self.database = qualify::parse_database_below(args[1], context.databases())?;
@@ -170,8 +171,11 @@ impl ScriptHost<'_, '_> {
                 let (Ok(()) | Err(MissingKeys)) = context.execute_command(spec, args, protocol, out);
             }
         }
-        if let Some(node) = &self.node_with_waiters {
-            self.context.note_overtaken(node.keys_at_risk(spec, args));
+        // Job queues trim their streams of events with each job, and that mostly removes nothing.
+        if let Some(node) = &self.node_with_waiters
+            && !(spec.group == Group::Stream && out[reply_at..] == *b":0\r\n")
+        {
+            self.context.note_overtaken(node.keys_at_risk(spec, args), spec.flags.contains(Flags::WRITE));
         }
         Ok(())
     }

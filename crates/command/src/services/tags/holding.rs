@@ -50,7 +50,7 @@ pub(crate) fn hold_back(context: &mut Context<'_>, spec: &CommandSpec) -> Option
     let Context { server, request, resume_at, .. } = *context;
     // A connection may have become that of a peer within this batch.
     let has_keys = resume_at > 0 || context.batch.unfinished.is_qualified || context.state.peer.is_some();
-    let hold = context.batch.conditions.hold.filter(|_| !has_keys)?;
+    let hold = context.batch.conditions.change_of_rules.filter(|_| !has_keys)?;
     let is_queued_held =
         |words: Vec<&[u8]>| table::resolve(words.iter().copied()).is_ok_and(|spec| is_held(server, hold, spec, &words));
     let has_to_wait = match &context.state.transaction {

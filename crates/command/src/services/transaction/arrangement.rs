@@ -4,18 +4,20 @@
 //! node. They keep their order among each other, and the update runs at one point between them. That point is the
 //! beginning, unless a step depends on one of them, as FCALL does on FUNCTION LOAD.
 //!
-//! Listings and flushes can run in either place. They are cheaper and have no limits at the node, so they *join* the
-//! update only where the result would differ otherwise. There they run as they do in a script.
+//! Listings and flushes can run in either place. They are cheaper and have no limits at the node, so they move into the
+//! update only where the result would differ otherwise. There a script calls them.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use foldhash::HashSet;
+use ringkv_base::codec::Protocol;
 use ringkv_base::database::Database;
 use ringkv_base::hash_tags::HashTags;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_cluster::coordinator::{ScriptCall, Transaction};
+use ringkv_cluster::coordinator::{ScriptCall, ScriptOrigin, Transaction};
 
-use crate::admin::client::connection::parse_protocol;
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::errors::CommandError;
 use crate::services::scripting;
 
 use super::update::protocol_step;
@@ -40,16 +42,20 @@ pub(super) enum Role {
     Step,
     /// The update runs this call for it.
     Script(Box<ScriptCall>),
-    /// The update has a script call it, since it has joined the update.
-    Joined,
+    /// It has moved into the update, where a script calls it.
+    Moved,
     /// The client's node serves it as if it had been sent alone.
     AtNode,
+    /// The client's node serves this HELLO, and the steps behind it reply in the protocol that it is going to choose.
+    Hello(Protocol),
+    /// Nobody does, since it is a script that cannot be called for this reason.
+    Failed(CommandError),
 }
 
 /// What the client's node does for a transaction beside its update.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum NodeTask {
-    /// It serves this command.
+    /// It serves this command, or replies with its error.
     Serve(Command),
     /// It drops the search indexes, as a flush of database 0 does. A failure is the reply at this place.
     DropIndexes { place: usize },
@@ -64,62 +70,74 @@ pub(super) struct Arrangement {
     pub(super) update: Transaction,
     /// The place of the reply to each step.
     pub(super) places: Vec<usize>,
-    /// The commands that have joined the update. Unlike its other steps, they have not been counted or shown yet.
-    pub(super) joined: Vec<Command>,
+    /// The commands that have moved into the update. Unlike its other steps, they have not been counted or shown yet.
+    pub(super) moved: Vec<Command>,
     /// The tasks that follow the update, in order.
     pub(super) after: Vec<NodeTask>,
 }
 
 impl Arrangement {
-    /// Arranges the commands of a transaction. It `uses_keys` if it watches any, or has a step that may use one.
-    pub(super) fn of(mut commands: Vec<Command>, uses_keys: bool, rules: &HashTags) -> Self {
+    /// Arranges the commands of a transaction. It `uses_keys` if it watches any, or has a step that may use one. The
+    /// scripts that call moved commands get this `origin`.
+    pub(super) fn of(
+        mut commands: Vec<Command>,
+        uses_keys: bool,
+        rules: &HashTags,
+        origin: Option<ScriptOrigin>,
+    ) -> Self {
+        // Some commands move into the update, and the update gets its place among the others.
         let mut update_at = 0;
-        if uses_keys && commands.iter().any(|command| command.role == Role::AtNode) {
-            join_flushes(&mut commands);
-            join_idle_times(&mut commands, rules);
+        if uses_keys && !commands.iter().all(Command::is_in_update) {
+            move_flushes(&mut commands);
             update_at = place_of_update(&commands);
-            join_listings(&mut commands, update_at);
+            move_listings(&mut commands, update_at);
         }
         let last_step = commands.iter().rposition(Command::is_in_update);
+        let last_early_search = commands[..update_at].iter().rposition(|command| command.spec.group == Group::Search);
+
+        let untouched_keys = idle_times_of_untouched_keys(&commands, rules);
+
         let mut arrangement = Self::default();
         for command in commands {
             let place = command.place;
-            let tasks = if place < update_at { &mut arrangement.before } else { &mut arrangement.after };
+            let precedes_step = Some(place) < last_step;
+            let is_early = place < update_at || precedes_step && untouched_keys.contains(&place);
+            let Self { before, update, places, moved, after } = &mut arrangement;
             match command.role {
-                Role::Step => arrangement.update.push_command(command.words.into_iter()),
-                Role::Script(call) => arrangement.update.push_script(*call),
-                Role::Joined => {
+                Role::Step => update.push_command(command.words.into_iter()),
+                Role::Script(call) => update.push_script(*call),
+                Role::Moved => {
+                    // The indexes stay if the update fails, unless a later command has to find them gone before it.
                     if command.drops_indexes() {
+                        let tasks = if Some(place) < last_early_search { before } else { after };
                         tasks.push(NodeTask::DropIndexes { place });
                     }
-                    arrangement.update.push_script(scripting::call_of_command(command.database, &command.words));
-                    arrangement.joined.push(command);
+                    update.push_script(scripting::call_of_command(command.database, &command.words, origin));
+                    moved.push(command);
                 }
-                Role::AtNode => {
-                    // The steps behind HELLO have to reply in the protocol that it chooses.
-                    let protocol = match &command.words[..] {
-                        [_, version, ..] if command.spec.id == CommandId::Hello => parse_protocol(version).ok(),
-                        _ => None,
-                    };
-                    tasks.push(NodeTask::Serve(command));
-                    let Some(protocol) = protocol.filter(|_| Some(place) < last_step) else { continue };
-                    arrangement.update.push_command(protocol_step(protocol).into_iter());
+                Role::Hello(protocol) if precedes_step => {
+                    update.push_command(protocol_step(protocol).into_iter());
+                    if is_early { before } else { after }.push(NodeTask::Serve(command));
+                }
+                Role::AtNode | Role::Hello(_) | Role::Failed(_) => {
+                    if is_early { before } else { after }.push(NodeTask::Serve(command));
+                    continue;
                 }
             }
-            arrangement.places.push(place);
+            places.push(place);
         }
         arrangement
     }
 
     /// Whether the update carries out all commands.
     pub(super) fn is_only_update(&self) -> bool {
-        self.before.is_empty() && self.joined.is_empty() && self.after.is_empty()
+        self.before.is_empty() && self.moved.is_empty() && self.after.is_empty()
     }
 }
 
 impl Command {
     fn is_in_update(&self) -> bool {
-        self.role != Role::AtNode
+        matches!(self.role, Role::Step | Role::Script(_) | Role::Moved)
     }
 
     /// Whether the update may change keys for this command.
@@ -145,32 +163,35 @@ impl Command {
     }
 }
 
-/// Has each flush join the update, or else a reader could find the keys between the flush and the other steps.
-fn join_flushes(commands: &mut [Command]) {
+/// Moves each flush into the update, or else a reader could find the keys between the flush and the other steps.
+fn move_flushes(commands: &mut [Command]) {
     for command in commands {
         let is_valid_flush = command.is_flush() && scripting::is_flush_mode(&command.words[1..]);
         if is_valid_flush && !is_on(Mutation::TransactionIsDivided) {
-            command.role = Role::Joined;
+            command.role = Role::Moved;
         }
     }
 }
 
-/// Has OBJECT IDLETIME join the update if an earlier step has used or flushed its key.
-fn join_idle_times(commands: &mut [Command], rules: &HashTags) {
-    let Some(last) = commands.iter().rposition(|command| command.spec.id == CommandId::ObjectIdleTime) else { return };
-    let mut used = HashSet::<Bytes>::default();
-    let mut has_flushed = false;
-    for command in &mut commands[..=last] {
+/// The places of each OBJECT IDLETIME whose key no earlier step has used or flushed. These have to precede the update,
+/// which counts as a use of all its keys. They depend on no other task.
+fn idle_times_of_untouched_keys(commands: &[Command], rules: &HashTags) -> BTreeSet<usize> {
+    let mut places = BTreeSet::new();
+    let Some(last) = commands.iter().rposition(|command| command.spec.id == CommandId::ObjectIdleTime) else {
+        return places;
+    };
+    let mut touched = BTreeSet::<&Bytes>::new();
+    for command in commands[..=last].iter().take_while(|command| !command.is_flush()) {
         if command.spec.id == CommandId::ObjectIdleTime {
-            if has_flushed || used.contains(&rules.key_of(command.database, &command.words[2])) {
-                command.role = Role::Joined;
+            if !touched.contains(&rules.key_of(command.database, &command.words[2])) {
+                places.insert(command.place);
             }
         } else if command.is_in_update() && command.touches_keys() {
-            has_flushed |= command.is_flush();
             let keys = command.spec.keys_with_access(&command.words);
-            used.extend(keys.map(|(position, _)| command.words[position].clone()));
+            touched.extend(keys.map(|(position, _)| &command.words[position]));
         }
     }
+    places
 }
 
 /// The place before which the node serves its commands ahead of the update.
@@ -178,14 +199,11 @@ fn place_of_update(commands: &[Command]) -> usize {
     use CommandId as Id;
     let first_write = commands.iter().position(Command::writes);
     let last_write = commands.iter().rposition(Command::writes);
-    let last_step = commands.iter().rposition(Command::is_in_update);
     let last_call = commands.iter().rposition(|command| matches!(command.spec.id, Id::FCall | Id::FCallRo));
     let has_to_precede = |command: &Command| {
         let place = Some(command.place);
         match command.spec.id {
             Id::FunctionLoad | Id::FunctionRestore | Id::FunctionDelete | Id::FunctionFlush => place < last_call,
-            // A later step may use its key, and the update counts as a use of all its keys.
-            Id::ObjectIdleTime => place < last_step,
             // These may delete keys, which must not be those that a later step has written.
             Id::FtDropIndex | Id::FlushAll | Id::FlushDb => place < last_write,
             _ => command.spec.group == Group::Search && place < first_write,
@@ -195,8 +213,8 @@ fn place_of_update(commands: &[Command]) -> usize {
     last.map_or(0, |last| last + 1)
 }
 
-/// Has those listings join the update that the node would serve on the wrong side of a write.
-fn join_listings(commands: &mut [Command], update_at: usize) {
+/// Moves those listings into the update that the node would serve on the wrong side of a write.
+fn move_listings(commands: &mut [Command], update_at: usize) {
     use CommandId as Id;
     let Some(first_write) = commands.iter().position(Command::writes) else { return };
     let last_write = commands.iter().rposition(Command::writes).unwrap_or(first_write);
@@ -205,7 +223,7 @@ fn join_listings(commands: &mut [Command], update_at: usize) {
         let is_on_wrong_side =
             if command.place < update_at { first_write < command.place } else { command.place < last_write };
         if is_listing && is_on_wrong_side {
-            command.role = Role::Joined;
+            command.role = Role::Moved;
         }
     }
 }
@@ -221,12 +239,17 @@ mod tests {
         let command = |(place, line): (usize, &str)| {
             let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
             let spec = table::resolve(words.iter().map(|word| &**word)).unwrap();
-            let role = if is_in_update(spec) { Role::Step } else { Role::AtNode };
+            let role = match spec.id {
+                CommandId::Hello => Role::Hello(Protocol::Resp3),
+                _ if is_in_update(spec) => Role::Step,
+                _ => Role::AtNode,
+            };
             Command { place, spec, database: Database::DEFAULT, words, role }
         };
         let commands: Vec<Command> = lines.split("; ").enumerate().map(command).collect();
         let uses_keys = commands.iter().any(Command::is_in_update);
-        let Arrangement { before, places, after, .. } = Arrangement::of(commands, uses_keys, &HashTags::default());
+        let Arrangement { before, places, after, .. } =
+            Arrangement::of(commands, uses_keys, &HashTags::default(), None);
         let place_of = |task: NodeTask| match task {
             NodeTask::Serve(Command { place, .. }) | NodeTask::DropIndexes { place } => place,
         };
@@ -235,7 +258,7 @@ mod tests {
 
     #[test]
     fn all_commands_on_keys_are_one_update_and_the_others_keep_their_order_around_it() {
-        let cases: [(&str, [&[usize]; 3]); 14] = [
+        let cases: [(&str, [&[usize]; 3]); 16] = [
             ("SET a 1; INFO; GET a; CLIENT ID", [&[], &[0, 2], &[1, 3]]),
             ("INCR a; DBSIZE; DECR b", [&[], &[0, 1, 2], &[]]),
             ("INCR a; KEYS *; GET a", [&[], &[0, 2], &[1]]),
@@ -247,7 +270,9 @@ mod tests {
             ("SET a 1; CLIENT ID; FUNCTION LOAD x; DBSIZE; FCALL f 0; INFO", [&[1, 2], &[0, 3, 4], &[5]]),
             ("SET a 1; DBSIZE; FUNCTION LOAD x; FCALL f 0", [&[2], &[0, 1, 3], &[]]),
             ("FCALL f 0; FUNCTION FLUSH; SET a 1", [&[], &[0, 2], &[1]]),
-            ("TTL a; OBJECT IDLETIME a; GET a; OBJECT IDLETIME a; DEL a", [&[1], &[0, 2, 3, 4], &[]]),
+            ("TTL a; OBJECT IDLETIME a; GET a; OBJECT IDLETIME a; DEL a", [&[1], &[0, 2, 4], &[3]]),
+            ("HSET d f v; FT.SEARCH i *; OBJECT IDLETIME x; GET y", [&[2], &[0, 3], &[1]]),
+            ("FLUSHALL; FUNCTION LOAD x; FCALL f 0", [&[1], &[0, 2], &[0]]),
             ("FT.SEARCH i *; DEL a; FT.SEARCH i *; DEL b", [&[0], &[1, 3], &[2]]),
             ("DEL a; FT.DROPINDEX i DD; HSET d f v", [&[1], &[0, 2], &[]]),
         ];

@@ -41,7 +41,7 @@ pub(crate) use queue::{is_in_update, is_message};
 pub(crate) use update::{apply, describe};
 pub(crate) use watch::Watch;
 
-/// After so many commands at once, other clients are served.
+/// A transaction with more commands ends its batch, so that other clients are served next.
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
 
 impl SessionState {
@@ -165,7 +165,8 @@ impl Context<'_> {
             }
         }
 
-        // A batch can correct the replies to messages, unless it makes them during dispatch or monitors want them.
+        // The proposer counts only its own subscribers, so the reply to each PUBLISH has to be corrected. The batch does
+        // that, except without replication or while a monitor is connected. Then the transaction runs on its own.
         let execution = Execution::new(server, self.state, watched, transaction, &[]);
         let messages = execution.messages();
         let batch_counts_subscribers = || !server.replica.topology.is_unreplicated() && !server.metrics.monitors.any();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringkv_base::codec::Request;
 use ringkv_base::database::Database;
 use ringkv_base::hash_tags::HashTags;
-use ringkv_cluster::coordinator::{ScriptCall, Step, Transaction, WordList};
+use ringkv_cluster::coordinator::{Step, Transaction, WordList};
 
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::catalog::table;
@@ -16,7 +16,7 @@ use crate::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 
 use super::arrangement::{Arrangement, Command, Role};
 
-/// Whether a command of a transaction is always a step of its update. Some others may join that (`arrangement.rs`).
+/// Whether a command of a transaction is always a step of its update. Some others may move there (`arrangement.rs`).
 pub(crate) fn is_in_update(spec: &CommandSpec) -> bool {
     // Within the update, the key of OBJECT IDLETIME would count as read.
     let needs_node = spec.id == CommandId::ObjectIdleTime || spec.group == Group::Search;
@@ -150,20 +150,17 @@ impl QueuedCommands {
         }
     }
 
-    /// The commands in their order. `prepare` looks at each one, and returns its call if it is a script. A command
-    /// for which that fails is served at the node, which gives the client the error.
+    /// The commands in their order. `special_role` looks at each one, and returns its role unless that is simply a step
+    /// or a command at the node.
     pub(super) fn into_commands(
         self,
-        mut prepare: impl FnMut(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
+        mut special_role: impl FnMut(CommandId, Database, &[Bytes]) -> Option<Role>,
     ) -> Vec<Command> {
         let mut rest = self.words.words();
         let command = |(place, queued): (usize, &QueuedCommand)| {
             let words: Vec<Bytes> = rest.split_to(queued.words).handles().collect();
-            let role = match prepare(queued.id, queued.database, &words) {
-                Ok(Some(call)) => Role::Script(Box::new(call)),
-                Ok(None) if queued.is_in_update => Role::Step,
-                Ok(None) | Err(_) => Role::AtNode,
-            };
+            let usual_role = if queued.is_in_update { Role::Step } else { Role::AtNode };
+            let role = special_role(queued.id, queued.database, &words).unwrap_or(usual_role);
             Command { place, spec: table::spec_of(queued.id), database: queued.database, words, role }
         };
         self.commands.iter().enumerate().map(command).collect()

@@ -8,14 +8,17 @@ use ringkv_base::codec::{Protocol, Requests, reply, split_array};
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::Charge;
 use ringkv_base::ring::Slot;
-use ringkv_cluster::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
+use ringkv_cluster::coordinator::{Action, Outcomes, ScriptOrigin, Transaction, Update, WatchedKey};
 use ringkv_cluster::handler::StreamedReplies;
+use ringkv_peer::Release;
 use tokio::time::Instant;
 
 use crate::admin::audit;
+use crate::admin::client::connection::protocol_after_hello;
 use crate::admin::client::monitor;
 use crate::admin::client::registry::Client;
 use crate::admin::client::state::SessionState;
+use crate::admin::metrics::error_code;
 use crate::catalog::spec::{CommandId, CommandSpec};
 use crate::catalog::table;
 use crate::data::key::wait;
@@ -31,7 +34,7 @@ use crate::server::Server;
 use crate::services::pubsub::in_order::{count_subscribers, wait_for_earlier_updates};
 use crate::services::scripting;
 
-use super::arrangement::{Arrangement, NodeTask};
+use super::arrangement::{Arrangement, Command, NodeTask, Role};
 use super::messages::MessageCommand;
 use super::state;
 use super::update::describe;
@@ -69,9 +72,21 @@ impl Execution {
             queue.into_steps()
         } else {
             let commands = queue.into_commands(|command, database, words| {
-                scripting::prepare_queued(server, state, (command, database), words, &mut valid_sources)
+                if command == CommandId::Hello {
+                    return protocol_after_hello(server, words).map(Role::Hello);
+                }
+                match scripting::prepare_queued(server, state, (command, database), words, &mut valid_sources) {
+                    Ok(call) => call.map(Box::new).map(Role::Script),
+                    Err(error) => Some(Role::Failed(error)),
+                }
             });
-            Arrangement::of(commands, uses_keys, &server.replica.topology.tagging.rules)
+            // A proposer of the previous release lists all acknowledged writes only for a call that names its node.
+            let origin = (!server.replica.all_have(Release::V0_7)).then_some(ScriptOrigin {
+                node: server.replica.number,
+                is_monitored: false,
+                yields: false,
+            });
+            Arrangement::of(commands, uses_keys, &server.replica.topology.tagging.rules, origin)
         };
         Self { watched, commands, arrangement, has_messages }
     }
@@ -118,7 +133,7 @@ pub(crate) async fn run(
         return batch.out.extend_from_slice(&reply);
     }
     let Execution { watched, commands, arrangement, .. } = execution;
-    let Arrangement { before, update, places, joined, after } = arrangement;
+    let Arrangement { before, update, places, moved, after } = arrangement;
     let mut replies =
         Replies { all: vec![Bytes::new(); commands], charge: server.replica.working_memory.charge_buffer(0) };
 
@@ -157,7 +172,7 @@ pub(crate) async fn run(
     for message in &messages {
         record(server, client, message.spec, &message.words);
     }
-    for command in &joined {
+    for command in &moved {
         record(server, client, command.spec, &command.words);
     }
 
@@ -196,11 +211,22 @@ async fn run_tasks(
     let mut refusal = None;
     for task in tasks {
         match task {
+            NodeTask::Serve(Command { place, spec, role: Role::Failed(error), .. }) => {
+                let reply = reply::encoded_error(&error);
+                server.metrics.add_failure(spec.id, error_code(&reply));
+                replies.set(place, reply);
+            }
             NodeTask::Serve(command)
                 if replies.charge.bytes() > LONG_REPLIES_BYTES && server.node.memory.is_short() =>
             {
                 replies.all[command.place] = refusal.get_or_insert_with(|| reply::encoded_error(&NO_ROOM)).clone();
                 batch.timer.pressure.note_error(Some(table::spec_of(CommandId::Exec)), "OOM");
+            }
+            // It may be served ahead of a SELECT that precedes it.
+            NodeTask::Serve(command) if command.spec.id == CommandId::ObjectIdleTime => {
+                let selected = std::mem::replace(&mut state.database, command.database);
+                replies.set(command.place, serve_alone(server, client, state, &command.words, batch).await);
+                state.database = selected;
             }
             NodeTask::Serve(command) => {
                 replies.set(command.place, serve_alone(server, client, state, &command.words, batch).await);

@@ -20,7 +20,7 @@ pub(crate) struct Transaction {
     /// Whether its queue has used up the working memory, so that its next command is refused.
     pub(crate) is_out_of_room: bool,
     pub(super) queue: QueuedCommands,
-    /// The beginning of the first key that a command or a script of its update names.
+    /// The beginning of the first key that a step names. Operators are shown it, and it tells EXEC that keys are used.
     pub(super) first_key: Option<ShownKey>,
     /// The database that the commands so far leave selected.
     pub(super) database: Database,
@@ -31,7 +31,8 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    /// The database of the next command, if its names become keys now. The others are dispatched again by EXEC.
+    /// The database with which the names of a command become keys as it is queued. It is `None` for a command that is
+    /// no step of the update, since EXEC dispatches that again.
     pub(crate) fn database_of(&self, spec: &CommandSpec) -> Option<Database> {
         queue::is_in_update(spec).then_some(self.database)
     }

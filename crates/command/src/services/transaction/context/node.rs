@@ -14,6 +14,7 @@ use ringkv_base::pubsub::Message;
 use ringkv_base::util::phases::{self, Phase};
 use ringkv_base::util::script_digest::ScriptDigest;
 use ringkv_base::util::task::block_on;
+use ringkv_base::value::Kind;
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::{RunScope, ScriptCall, ScriptCode};
 use ringkv_cluster::handler::Interruption;
@@ -152,11 +153,12 @@ impl<'a> TransactionContext<'a> {
     }
 
     /// Notes that a script has used these keys ahead of their blocked clients. Those that had no value before the
-    /// update had nothing for them.
-    pub(crate) fn note_overtaken(&mut self, keys: BTreeSet<Bytes>) {
+    /// update had nothing for them. A stream keeps what its readers get, so only a command that `writes` matters there.
+    pub(crate) fn note_overtaken(&mut self, keys: BTreeSet<Bytes>, writes: bool) {
         for key in keys {
-            let position = self.keys.position_of(&key);
-            if position.is_some_and(|position| self.keys[position].version_before(self.now).is_some()) {
+            let Some(position) = self.keys.position_of(&key) else { continue };
+            let copy = &self.keys[position];
+            if copy.version_before(self.now).is_some() && (writes || copy.kind(self.now) != Some(Kind::Stream)) {
                 self.overtaken.insert(key);
             }
         }
