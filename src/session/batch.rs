@@ -20,7 +20,7 @@ use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
 use super::admission::{Admission, decode_limits, is_unauthenticated};
-use super::durability::await_disk;
+use super::durability::{await_disk, reads_only_synced_keys};
 use super::read_ahead::InputLimits;
 use super::timing::{self, Measured, Waited};
 use super::wait::{LoneCommand, until_left};
@@ -114,7 +114,10 @@ impl Session {
         let may_keep_acks = matches!(dispatched, DispatchEnd::Batch(BatchEnd::Drained)) && !has_pending;
         let keeps_acks = self.batch.acks.end_batch(&mut self.batch.out, may_keep_acks);
         let are_replies_complete = matches!(dispatched, DispatchEnd::Batch(_)) && !keeps_acks;
-        if are_replies_complete && let Some(hold) = self.server.node.persistence.hold_replies(began) {
+        if are_replies_complete
+            && !self.shows_only_synced_keys(first_request)
+            && let Some(hold) = self.server.node.persistence.hold_replies(began)
+        {
             if self.serves_while_held() {
                 self.held.add_hold(hold);
             } else {
@@ -159,6 +162,19 @@ impl Session {
             Box::pin(self.append_pushes()).await?;
         }
         self.send_replies(killed).await.map(|()| end)
+    }
+
+    /// Whether the replies of the batch may go ahead of a sync that is due, because they show none of its changes.
+    #[inline]
+    fn shows_only_synced_keys(&self, first_request: usize) -> bool {
+        // A command that continues in the next batch has sent a part of its reply, and is the current request.
+        let is_last_begun = self.resume_at.is_some_and(|argument| argument > 0);
+        let mut served = first_request..self.requests.position() + usize::from(is_last_begun);
+        self.state.peer.is_none()
+            && self.server.node.persistence.may_reads_go_ahead()
+            && served.all(|position| {
+                self.requests.at(position).is_some_and(|request| reads_only_synced_keys(&self.server, &request))
+            })
     }
 
     /// Whether the next batch is served before those of the clients that wait for their turns.

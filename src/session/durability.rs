@@ -1,22 +1,33 @@
 //! The wait of replies for the disk.
 //!
-//! The session of a client waits with its replies. That of a peer speaks for many clients, so with `appendfsync always` it holds
+//! The session of a client waits with its replies, unless they show only keys that are synced. That of a peer speaks for many clients, so with `appendfsync always` it holds
 //! the replies and serves the next requests. Otherwise a link would carry only one batch for each sync.
 
 use std::collections::VecDeque;
 use std::io;
 use std::task::{Context, Poll};
 
+use ringkv_base::codec::Request;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::util::phases::{Phase, PhaseTimer};
-use ringkv_command::LargeValue;
+use ringkv_command::catalog::table;
+use ringkv_command::{LargeValue, Server};
 use ringkv_peer::ReplyHold;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 /// A session serves nothing more while it holds so many bytes. The disk's backlog does not bound them, since reads add nothing to it.
 pub(super) const HELD_BYTES_MAX: usize = 8 << 20;
 /// About the memory that a hold takes beside its replies.
 const HOLD_BYTES: usize = 256;
+
+/// Whether a request only reads keys that it names, and the latest changes of these are synced.
+pub(super) fn reads_only_synced_keys(server: &Server, request: &Request<'_>) -> bool {
+    let Ok(spec) = table::resolve(request.args()) else { return false };
+    let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+    spec.reads_only_named_keys()
+        && spec.key_positions(&args).into_iter().all(|position| server.node.persistence.is_key_synced(args[position]))
+}
 
 /// Waits until replies may be sent, because the changes before them are in the log.
 pub(super) async fn await_disk(hold: ReplyHold, phases: &mut PhaseTimer) -> io::Result<()> {

@@ -17,6 +17,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::FlushMarkerNotSynced => Some(a_flush_is_on_disk_before_its_reply),
         Mutation::HeldReplyIsSent => Some(a_replica_acknowledges_only_what_it_has_synced),
+        Mutation::ReadShowsUnsyncedKey | Mutation::ReadWaitsForOtherKeys => Some(a_read_waits_only_for_its_own_keys),
         Mutation::PushBeforeSync => Some(no_client_hears_of_a_write_before_its_sync),
         Mutation::MessageLeavesBeforeSync => Some(no_client_of_another_node_hears_of_a_write_before_its_sync),
         Mutation::LinkWaitsForEachSync => Some(the_writes_on_a_link_share_their_syncs),
@@ -384,6 +385,52 @@ async fn a_replica_acknowledges_only_what_it_has_synced() {
     for key in ["a", "b", "c"] {
         assert_eq!(cluster.get(0, key).await, ClientReply::value("v"));
     }
+}
+
+/// A write waits for syncs that hang: at all nodes, or only at the peers of its node.
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_only_for_its_own_keys() {
+    const PATIENCE: Duration = Duration::from_millis(20);
+    for (nodes, quorum, first_hanging) in [(1, (1, 1, 1), 0), (3, (3, 2, 2), 0), (3, (3, 2, 2), 1)] {
+        for (write, written) in [("SET {t}busy new", "$3\r\nnew"), ("APPEND {t}busy er", "$5\r\nolder")] {
+            let setup = Setup::new(nodes, quorum).with(|config| config.request_timeout_ms = 10_000);
+            let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+            cluster.call(0, "MSET {t}quiet old {t}busy old").await;
+            cluster.sleep_ms(100).await;
+            cluster.indices().skip(first_hanging).for_each(|node| cluster.set_sync_hangs(node, true));
+            let writer = cluster.connect(0);
+            writer.send(&[write]);
+            cluster.sleep_ms(5).await;
+            let mut waiting = Vec::new();
+            for node in cluster.indices() {
+                let mut reader = cluster.connect(node);
+                let quiet = timeout(PATIENCE, reader.pipeline(&["GET {t}quiet", "EXISTS missing"])).await;
+                assert_eq!(quiet, Ok(vec![Some("$3\r\nold".into()), Some(":0".into())]), "node {node} of {nodes}");
+                reader.send(&["GET {t}busy"]);
+                assert!(timeout(PATIENCE, reader.reply()).await.is_err(), "node {node} of {nodes}, {write}");
+                waiting.push(reader);
+            }
+            cluster.indices().for_each(|node| cluster.set_sync_hangs(node, false));
+            for mut reader in waiting {
+                assert_eq!(reader.reply().await.unwrap(), written);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_for_the_sync_of_a_flush() {
+    let setup = Setup::new(1, (1, 1, 1)).with(|config| config.request_timeout_ms = 10_000);
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+    set(&cluster, "k", "v").await;
+    cluster.set_sync_hangs(0, true);
+    let (flusher, mut reader) = (cluster.connect(0), cluster.connect(0));
+    flusher.send(&["FLUSHALL"]);
+    cluster.sleep_ms(5).await;
+    reader.send(&["GET k"]);
+    assert!(timeout(Duration::from_millis(20), reader.reply()).await.is_err());
+    cluster.set_sync_hangs(0, false);
+    assert_eq!(reader.reply().await.unwrap(), "$-1");
 }
 
 /// A session reads 32 KiB at a time, so with a sync for each read these writes would take eight times as long.

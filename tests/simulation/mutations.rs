@@ -40,6 +40,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::MessageLeavesBeforeSync
         | Mutation::LinkWaitsForEachSync => &["disks that lose their last second"],
         Mutation::ReplyBeforeSync
+        | Mutation::ReadShowsUnsyncedKey
+        | Mutation::ReadWaitsForOtherKeys
         | Mutation::LogRemovedTooEarly
         | Mutation::IncarnationNotSynced
         | Mutation::RefusedWritesAreLogged => &["disks that always sync"],

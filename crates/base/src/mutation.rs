@@ -551,6 +551,10 @@ mutations! {
     SearchSeesPartOfTransaction,
     /// SYNC reads each key as it is then, and not as it was at one moment.
     DownloadIsNoSnapshot,
+    /// A read does not wait for the disk, although the latest change of its key is not synced.
+    ReadShowsUnsyncedKey,
+    /// A read waits for all changes before it, also for those of other keys.
+    ReadWaitsForOtherKeys,
 }
 
 /// Whether this build can break rules. Otherwise the compiler removes every check, but the lints still see the code.

@@ -1,7 +1,7 @@
 //! What sessions and the disk's thread share: settings, requests, how far the log is synced, and the disk's health.
 //!
 //! A reply that rests on a change which has to be durable is *held* until the log is synced that far. With `always` that
-//! is every change; otherwise only reverts and flushes, which a power cut must not undo. If the disk fails first, the
+//! is every change, or for a read every change of its keys; otherwise only reverts and flushes, which a power cut must not undo. If the disk fails first, the
 //! reply is never sent. From then on nothing is held, and the node counts for no write. Other changes only have to be
 //! written before their replies (`write_waits.rs`).
 
@@ -215,7 +215,7 @@ impl Disk {
 
     /// Whether `appendfsync` is `always`.
     #[inline]
-    pub(super) fn syncs_always(&self) -> bool {
+    pub(crate) fn syncs_always(&self) -> bool {
         self.is_always.load(Ordering::SeqCst)
     }
 
@@ -313,6 +313,20 @@ impl Disk {
         self.request(|shared| shared.wanted = shared.wanted.max(needed));
         let disk = Arc::clone(self);
         Some(Box::pin(async move { disk.until(|shared| disk.may_reply(shared, needed, began)).await }))
+    }
+
+    /// Whether `appendfsync` is `always`, and a reply that may rest on any change would have to wait now.
+    #[inline]
+    pub(crate) fn is_sync_awaited(&self) -> bool {
+        self.syncs_always()
+            && self.appended() > self.synced()
+            && self.is_well()
+            && self.read(|shared| shared.status.is_logging)
+    }
+
+    /// Whether a power cut cannot undo what a key with this name has held until now.
+    pub(crate) fn is_key_synced(&self, name: &[u8]) -> bool {
+        self.journal.last_change_of(name) <= self.synced() || is_on(Mutation::ReadShowsUnsyncedKey)
     }
 
     /// Whether all replies wait for a sync, and the backlog has room for further changes, which would share the next one.

@@ -5,7 +5,7 @@ use ringkv_base::pubsub::{Message, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_peer::{ArrivedValue, LedgerRequest, PeerReply, PeerRequest, ServerRequest, ValueRequest};
+use ringkv_peer::{ArrivedValue, CheckRequest, LedgerRequest, PeerReply, PeerRequest, ServerRequest, ValueRequest};
 
 use super::{Node, membership, persistence, removals, steps};
 use crate::replica::{ForwardedUpdate, LargeRecord, Trees, Unserved};
@@ -20,6 +20,8 @@ pub enum Unanswered<'r> {
     Server(ServerRequest<'r>),
     /// Only the coordinator knows which requests are open.
     Ledger(LedgerRequest<'r>),
+    /// Only the coordinator can send an early answer, and knows the checks that wait for one.
+    Check(CheckRequest<'r>),
     /// The update engine carries it out.
     Forwarded(ForwardedUpdate),
 }
@@ -74,7 +76,7 @@ impl Node {
             PeerRequest::Removal(request) => removals::serve(self, request, now).encode(out),
             PeerRequest::ReadMany(keys) => replica.read_many(&[], &keys, now, out),
             PeerRequest::ReadBrief { marks, keys } => replica.read_brief(from, marks, &keys, now, out),
-            PeerRequest::Check(entries) => replica.check(entries, now).encode(out),
+            PeerRequest::Check(request) => return Some(Unanswered::Check(request)),
             PeerRequest::Watermark(watermark) => {
                 replica.note_watermark(from, watermark, now);
                 PeerReply::Ok.encode(out);

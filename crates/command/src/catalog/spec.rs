@@ -181,6 +181,15 @@ impl CommandSpec {
         self.names_one_key() && self.flags.contains(Flags::WRITE) && !self.uses_unnamed_keys
     }
 
+    /// Whether it changes nothing, and its reply depends only on the keys that it names.
+    #[must_use]
+    pub fn reads_only_named_keys(&self) -> bool {
+        self.flags.contains(Flags::READONLY)
+            && self.keys.is_some_and(|keys| keys.are_keys())
+            && !self.uses_unnamed_keys
+            && !self.is_internal()
+    }
+
     /// Whether its handler and its keyspace events ask only whether its keys exist.
     #[inline]
     pub(crate) fn ignores_values(&self) -> bool {

@@ -1,8 +1,11 @@
 //! The request by which a node that has read its own copies asks another replica whether that holds the same versions.
 //!
-//! `RCHECK KEYS entries` has all keys in one binary argument. That is not the first one, which a session hashes as a key.
+//! `RCHECK KEYS entries [id]` has all keys in one binary argument. That is not the first one, which a session hashes as a key.
 //! The reply is one binary string that names only the differences, so
 //! it is mostly empty. A difference without a state stands for a replica that does not count for the key.
+//!
+//! The replies on a link keep their order, so this one may wait behind acks that wait for the disk. If the request has
+//! an id, the replica then also sends an *early answer* on its own link: `RCHECK EARLY differences id`.
 //!
 //! ```text
 //! entry      = version flags:u8 key:bytes          the flags are 1 for a live key, and 2 if the read is no use of it
@@ -13,7 +16,53 @@
 use ringkv_base::binary::{
     put_bytes, put_count, put_version, take_all, take_bytes, take_count, take_flag, take_version,
 };
-use ringkv_base::version::Base;
+use ringkv_base::codec::reply;
+use ringkv_base::version::{Base, Version};
+
+use super::wire::{ParseError, bulk_version, parse_version, wrong_arguments};
+
+/// A request about a check.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CheckRequest<'a> {
+    /// Asks whether keys have the versions that the sender has read.
+    Keys {
+        /// The encoded [`CheckedKey`]s.
+        entries: &'a [u8],
+        /// Names the check in an early answer. Without an id there is none.
+        id: Option<Version>,
+    },
+    /// Answers a check ahead of its reply.
+    EarlyAnswer {
+        /// The encoded [`Difference`]s. A key whose latest change is not synced is among them.
+        differences: &'a [u8],
+        /// The id of the check.
+        id: Version,
+    },
+}
+
+impl<'a> CheckRequest<'a> {
+    pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, ParseError> {
+        match *args {
+            [b"KEYS", entries] => Ok(Self::Keys { entries, id: None }),
+            [b"KEYS", entries, id] => Ok(Self::Keys { entries, id: Some(parse_version(id)?) }),
+            [b"EARLY", differences, id] => Ok(Self::EarlyAnswer { differences, id: parse_version(id)? }),
+            _ => Err(wrong_arguments(b"RCHECK")),
+        }
+    }
+
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        let (header, argument, id): (&[u8], _, _) = match self {
+            Self::Keys { entries, id: None } => (b"*3\r\n$6\r\nRCHECK\r\n$4\r\nKEYS\r\n", entries, None),
+            Self::Keys { entries, id } => (b"*4\r\n$6\r\nRCHECK\r\n$4\r\nKEYS\r\n", entries, id),
+            Self::EarlyAnswer { differences, id } => (b"*4\r\n$6\r\nRCHECK\r\n$5\r\nEARLY\r\n", differences, Some(id)),
+        };
+        out.extend_from_slice(header);
+        reply::bulk(out, argument);
+        if let Some(id) = id {
+            bulk_version(id, out);
+        }
+    }
+}
 
 /// A key, and what its reader holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,7 +4,7 @@ use ringkv_base::version::Base;
 
 use super::golden::CHECKS;
 use super::golden_tests::{assert_golden, assert_golden_requests, version};
-use crate::{CheckedKey, Difference, PeerRequest};
+use crate::{CheckRequest, CheckedKey, Difference, PeerRequest};
 
 fn state() -> Base {
     Base { version: version(5), is_live: true }
@@ -15,7 +15,12 @@ fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
     let (key, mut entries) = (CheckedKey { key: b"k", state: state(), is_use: true }, Vec::new());
     key.encode(&mut entries);
 
-    assert_golden_requests(CHECKS, "request:", vec![("keys", PeerRequest::Check(&entries))]);
+    let requests = [
+        ("keys", CheckRequest::Keys { entries: &entries, id: None }),
+        ("keys-with-id", CheckRequest::Keys { entries: b"", id: Some(version(9)) }),
+        ("early-answer", CheckRequest::EarlyAnswer { differences: b"", id: version(9) }),
+    ];
+    assert_golden_requests(CHECKS, "request:", requests.map(|(name, check)| (name, PeerRequest::Check(check))).into());
     assert_eq!(CheckedKey::decode_all(&entries), Some(vec![key]));
     assert!((1..entries.len()).all(|end| CheckedKey::decode_all(&entries[..end]).is_none()));
     let (unused, mut bytes) = (CheckedKey { is_use: false, ..key }, Vec::new());

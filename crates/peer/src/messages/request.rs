@@ -21,8 +21,9 @@ use super::wire::{
 };
 use super::{batched_writes, publish, scan};
 use crate::{
-    BacklogRequest, BatchedWrite, DigestScope, DiskRequest, LedgerRequest, Payload, PeerScanRequest, ReadResults,
-    RemovalRequest, ServerRequest, Steps, SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
+    BacklogRequest, BatchedWrite, CheckRequest, DigestScope, DiskRequest, LedgerRequest, Payload, PeerScanRequest,
+    ReadResults, RemovalRequest, ServerRequest, Steps, SyncState, TransactionRequest, UpdateRequest, Watermark,
+    WireRecord,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](crate::PeerReply).
@@ -100,8 +101,8 @@ pub enum PeerRequest<'a> {
         /// The keys.
         keys: Vec<&'a [u8]>,
     },
-    /// A coordinator asks whether keys have the versions that it has read itself: `RCHECK KEYS entries`, see `checks.rs`.
-    Check(&'a [u8]),
+    /// A coordinator asks whether keys have the versions that it has read itself: `RCHECK`, see `checks.rs`.
+    Check(CheckRequest<'a>),
     /// The sender's watermark, sent before its requests and whenever a link is idle:
     /// `RMARK incarnation lowest-uncommitted blank|syncing|caught-up`. Every version of that incarnation below
     /// `lowest_uncommitted`, and every version of the sender's earlier incarnations, is committed.
@@ -209,6 +210,7 @@ impl<'a> PeerRequest<'a> {
         matches!(
             self,
             Self::Update(UpdateRequest::Forward { .. } | UpdateRequest::ForwardResult { .. })
+                | Self::Check(CheckRequest::EarlyAnswer { .. })
                 | Self::Transaction(TransactionRequest::Resolve { .. } | TransactionRequest::Assign { .. })
         )
     }
@@ -264,7 +266,7 @@ impl<'a> PeerRequest<'a> {
             Self::Removal(request) => request.encode(out),
             Self::Ledger(request) => request.encode(out),
             Self::Membership(json) => encode_with_argument(b"*2\r\n$7\r\nRMEMBER\r\n", json, out),
-            Self::Check(entries) => encode_with_argument(b"*3\r\n$6\r\nRCHECK\r\n$4\r\nKEYS\r\n", entries, out),
+            Self::Check(request) => request.encode(out),
             Self::ReadMany(keys) => encode_reads(&[], keys, out),
             Self::ReadBrief { marks, keys } => encode_reads(marks, keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
@@ -374,7 +376,7 @@ impl<'a> PeerRequest<'a> {
             (b"RPICK", [slot, key, nodes]) => scan::parse_random_key([slot, key], nodes),
             (b"RGET", [key, b"HELD"]) => Ok(Self::ReadHeld { key }),
             (b"RFLUSH", [horizon, b"EVICTED"]) => Ok(Self::Evict { horizon: parse_version(horizon)? }),
-            (b"RCHECK", [b"KEYS", entries]) => Ok(Self::Check(entries)),
+            (b"RCHECK", args) => CheckRequest::parse(args).map(Self::Check),
             (b"RMEMBER", [json]) => Ok(Self::Membership(json)),
             (b"RDISK", args) => DiskRequest::parse(args).map(Self::Disk),
             (b"RREMOVAL", args) => RemovalRequest::parse(args).map(Self::Removal),

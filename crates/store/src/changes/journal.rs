@@ -17,6 +17,7 @@ use ringkv_base::version::Version;
 
 use super::entry::{Body, Entry, encode_record};
 use super::entry_buffer::{EntryBuffer, copy_record};
+use super::last_changes::LastChanges;
 use crate::cold::file::ReadAhead;
 use crate::is_commit_record;
 use crate::records::record::StoredRecord;
@@ -51,6 +52,8 @@ pub struct Journal {
     required: AtomicU64,
     /// The number of a change that is not before any write of a transaction in one round.
     transactions_end: AtomicU64,
+    /// The number of the latest change of each key.
+    last_changes: LastChanges,
 }
 
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
@@ -94,7 +97,7 @@ impl Journal {
             _ if IS_RECORDED_AHEAD.get() => {}
             Some(string) if string.len() < REFERENCED_BYTES_MIN => {
                 let (key, version, expires_at) = (record.key(), record.version(), record.expires_at());
-                self.change(|changes| {
+                self.change_key(key, |changes| {
                     encode_record(key, version, expires_at, Body::String(string), &mut changes.encoded);
                 });
             }
@@ -117,7 +120,7 @@ impl Journal {
             && edit.base().version() == before.version()
         {
             let body = Body::Delta { base: before.version(), delta: edit.delta() };
-            return self.change(|changes| {
+            return self.change_key(record.key(), |changes| {
                 encode_record(record.key(), record.version(), record.expires_at(), body, &mut changes.encoded);
             });
         }
@@ -131,7 +134,7 @@ impl Journal {
         };
         // The sweep cannot free what a replaced stub has loaded. Only a tree shares that with its new value.
         let before = before.filter(|before| before.stub().is_none_or(|stub| stub.info().is_tree));
-        self.change(|changes| {
+        self.change_key(record.key(), |changes| {
             if bytes < REFERENCED_BYTES_MIN {
                 return copy_record(record, &mut changes.encoded);
             }
@@ -150,7 +153,7 @@ impl Journal {
         let _group = self.group();
         for (key, value, version) in writes {
             let body = value.map_or(Body::Tombstone, Body::String);
-            self.change(|changes| encode_record(key, version, None, body, &mut changes.encoded));
+            self.change_key(key, |changes| encode_record(key, version, None, body, &mut changes.encoded));
         }
         IS_RECORDED_AHEAD.set(true);
         RecordedAhead(())
@@ -158,23 +161,37 @@ impl Journal {
 
     /// Notes any other change.
     pub fn append(&self, entry: &Entry<'_>) {
-        self.change(|changes| entry.encode(&mut changes.encoded));
+        // An intent is followed by the writes that it announces, and no read shows a position.
+        let concerns_keys = !matches!(entry, Entry::Intent { .. } | Entry::Position { .. });
+        let note = |number| {
+            if concerns_keys {
+                self.last_changes.note_all_keys(number);
+            }
+        };
+        self.change(note, |changes| entry.encode(&mut changes.encoded));
     }
 
-    /// The same for one whose loss would only cost time, so that no reply has to wait for it.
+    /// Notes a change whose loss would only cost time, so that no reply has to wait for it.
     pub(crate) fn append_optional(&self, entry: &Entry<'_>) {
-        self.change(|changes| {
-            entry.encode(&mut changes.encoded);
-            let number = self.appended();
+        let note = |number| {
             self.awaited_before.store(self.awaited_up_to(number - 1), Ordering::Relaxed);
             self.last_optional.store(number, Ordering::Release);
-        });
+        };
+        self.change(note, |changes| entry.encode(&mut changes.encoded));
     }
 
     #[inline]
-    fn change(&self, add: impl FnOnce(&mut Changes)) {
+    fn change_key(&self, key: &[u8], add: impl FnOnce(&mut Changes)) {
+        self.change(|number| self.last_changes.note_key(key, number), add);
+    }
+
+    /// Numbers the next change. `note` is given its number, and `add` encodes it unless changes are only counted.
+    #[inline]
+    fn change(&self, note: impl FnOnce(u64), add: impl FnOnce(&mut Changes)) {
         let mut kept = self.changes.lock();
-        self.appended.store(self.appended.load(Ordering::Relaxed) + 1, Ordering::Release);
+        let number = self.appended.load(Ordering::Relaxed) + 1;
+        self.appended.store(number, Ordering::Release);
+        note(number);
         let Some(changes) = &mut *kept else { return };
         add(changes);
         // Releasing the lock waits for these writes, so later ones should find their memory in the cache.
@@ -226,6 +243,12 @@ impl Journal {
     /// The number of the last change.
     pub fn appended(&self) -> u64 {
         self.appended.load(Ordering::Acquire)
+    }
+
+    /// The number up to which changes have to be on disk before a reply shows what a key with this name has held
+    /// until now.
+    pub fn last_change_of(&self, name: &[u8]) -> u64 {
+        self.last_changes.of_name(name)
     }
 
     /// The number of the last change that a reply may rest on.

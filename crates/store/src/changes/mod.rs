@@ -7,6 +7,7 @@ pub(super) mod entry;
 pub(super) mod entry_buffer;
 pub(super) mod feed;
 pub(super) mod journal;
+mod last_changes;
 pub(super) mod observers;
 pub(super) mod recent;
 pub(super) mod replay;

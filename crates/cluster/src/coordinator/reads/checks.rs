@@ -1,11 +1,17 @@
 //! Has another replica check the versions that this node has read. The checks of all connections share their messages.
 
+use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::database::name_of;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
-use ringkv_peer::{CheckedKey, Departure, Difference, Health, PeerMessage, PeerReply, PeerRequest};
+use ringkv_base::version::Version;
+use ringkv_peer::{
+    CheckRequest, CheckedKey, Departure, Difference, Health, PeerMessage, PeerReply, PeerRequest, Release,
+};
 use tokio::sync::oneshot;
 
 use super::check_groups::Group;
@@ -115,12 +121,45 @@ pub(super) fn check<'k>(
 /// Sends the oldest group once no more readers join it, and passes on the reply. Each group has started one such task.
 async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
     gather(|| coordinator.checks.0.lock().groups[0].count).await;
-    let Group { to, entries, waiters, .. } = coordinator.checks.0.lock().groups.remove(0);
+    let Group { to, entries, mut waiters, .. } = coordinator.checks.0.lock().groups.remove(0);
+    let replica = &coordinator.replica;
+    let wants_early_answer = coordinator.node.persistence.syncs_always() && replica.peer_has(to, Release::V0_7);
+    let id = wants_early_answer.then(|| replica.next_id());
+    let early_answer = id.map(|id| {
+        let (sender, answer) = oneshot::channel();
+        coordinator.checks.0.lock().unanswered.insert((to, id), sender);
+        (id, answer)
+    });
     let mut message = PeerMessage::with_capacity(2 * entries.len());
-    message.push(&PeerRequest::Check(&entries));
+    message.push(&PeerRequest::Check(CheckRequest::Keys { entries: &entries, id }));
     let exchange = coordinator.peers.exchange(to, message.departing(Departure::OnCall));
     coordinator.peers.send_now();
-    if let Some(response) = coordinator.silence().wait_for(to, exchange).await
+    let silence = coordinator.silence();
+    let mut reply = pin!(silence.wait_for(to, exchange));
+
+    // An early answer releases the readers of whose keys it confirms all. The others need the reply.
+    let response = match early_answer {
+        None => reply.await,
+        Some((id, answer)) => tokio::select! {
+            biased;
+            response = &mut reply => {
+                coordinator.checks.0.lock().unanswered.remove(&(to, id));
+                response
+            }
+            Ok(differences) = answer => {
+                let is_confirmed = |(positions, _): &mut (Range<usize>, _)| {
+                    !differences.iter().any(|difference| positions.contains(&difference.position))
+                };
+                // A session may have ended.
+                waiters.extract_if(.., is_confirmed).for_each(|(_, waiter)| drop(waiter.send(Vec::new())));
+                if waiters.is_empty() {
+                    return;
+                }
+                reply.await
+            }
+        },
+    };
+    if let Some(response) = response
         && let [PeerReply::Text(reply)] = &response.replies[..]
         && let Some(differences) = Difference::decode_all(reply)
     {
@@ -131,5 +170,57 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
             // The session may have ended.
             drop(waiter.send(own.collect()));
         }
+    }
+}
+
+/// Serves a check of the peer `from`, or its early answer to a check of this node. Returns the reply.
+pub fn serve(
+    coordinator: &ConsistentHashingKvStore,
+    from: NodeNumber,
+    request: CheckRequest<'_>,
+    now: UnixMs,
+) -> PeerReply {
+    let malformed = || PeerReply::Refused("ERR the entries of a check are malformed".to_owned());
+    match request {
+        CheckRequest::Keys { entries, id } => {
+            let Some(keys) = CheckedKey::decode_all(entries) else { return malformed() };
+            let differences = coordinator.replica.check(&keys, now);
+            if let Some(id) = id.filter(|_| coordinator.node.persistence.may_reads_go_ahead()) {
+                answer_early(coordinator, from, id, &keys, differences.clone());
+            }
+            PeerReply::Text(differences.into())
+        }
+        CheckRequest::EarlyAnswer { differences, id } => {
+            let Some(differences) = Difference::decode_all(differences) else { return malformed() };
+            // The check may have had its reply, or have given it up.
+            if let Some(check) = coordinator.checks.0.lock().unanswered.remove(&(from, id)) {
+                drop(check.send(differences));
+            }
+            PeerReply::Ok
+        }
+    }
+}
+
+/// Sends the encoded `differences` of a check ahead of its reply, together with those `keys` that are not synced.
+#[inline(never)]
+fn answer_early(
+    coordinator: &ConsistentHashingKvStore,
+    to: NodeNumber,
+    id: Version,
+    keys: &[CheckedKey<'_>],
+    mut differences: Vec<u8>,
+) {
+    let mut has_synced_key = false;
+    for (position, checked) in keys.iter().enumerate() {
+        if coordinator.node.persistence.is_key_synced(name_of(checked.key)) {
+            has_synced_key = true;
+        } else {
+            Difference { position, shown: None }.encode(&mut differences);
+        }
+    }
+    if has_synced_key {
+        // If the answer is lost, the reply still follows.
+        let answer = PeerRequest::Check(CheckRequest::EarlyAnswer { differences: &differences, id });
+        drop(coordinator.peers.exchange(to, answer.into()));
     }
 }

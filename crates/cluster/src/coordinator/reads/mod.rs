@@ -1,7 +1,7 @@
 //! Reads: when replies are enough, which replicas are asked, and read repair.
 
 pub(super) mod check_groups;
-mod checks;
+pub(super) mod checks;
 pub(super) mod counted_read;
 pub(super) mod read;
 mod read_repair;

@@ -138,6 +138,26 @@ impl Persistence {
         if self.outbox.is_empty() { hold } else { self.outbox.extend_hold(hold) }
     }
 
+    /// Whether replies wait for a sync now, and one that shows only [synced keys](Self::is_key_synced) may go ahead of
+    /// them. No reply may overtake the messages in the outbox.
+    #[inline]
+    pub fn may_reads_go_ahead(&self) -> bool {
+        self.disk.as_deref().is_some_and(Disk::is_sync_awaited)
+            && self.outbox.is_empty()
+            && !is_on(Mutation::ReadWaitsForOtherKeys)
+    }
+
+    /// Whether a power cut cannot undo what a key with this name has held at this node until now.
+    pub fn is_key_synced(&self, name: &[u8]) -> bool {
+        self.disk.as_deref().is_some_and(|disk| disk.is_key_synced(name))
+    }
+
+    /// Whether the replies of this node wait for syncs. Those of its peers then usually do, too.
+    #[inline]
+    pub(crate) fn syncs_always(&self) -> bool {
+        self.disk.as_deref().is_some_and(Disk::syncs_always)
+    }
+
     /// Sends something for the clients of a peer, after the same wait as a reply.
     pub(crate) fn send_after_disk(
         &self,

@@ -78,10 +78,8 @@ impl Replica {
     }
 
     /// Compares keys, in their order, with what a peer has read from its own copies. Open writes that both hold are marked.
-    pub(crate) fn check(&self, entries: &[u8], now: UnixMs) -> PeerReply {
-        let Some(keys) = CheckedKey::decode_all(entries) else {
-            return PeerReply::Refused("ERR the entries of a check are malformed".to_owned());
-        };
+    /// Returns the encoded differences.
+    pub(crate) fn check(&self, keys: &[CheckedKey<'_>], now: UnixMs) -> Vec<u8> {
         let mut differences = Vec::new();
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
         for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {
@@ -97,7 +95,7 @@ impl Replica {
                 }
             }
         }
-        PeerReply::Text(differences.into())
+        differences
     }
 
     /// What a key holds, if this replica counts for a check of it.

@@ -9,7 +9,7 @@ use ringkv_base::codec::{LARGE_BULK_BYTES, reply};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::ring::NodeNumber;
-use ringkv_cluster::coordinator::{AllNodes, serve_claim, serve_ledger};
+use ringkv_cluster::coordinator::{AllNodes, serve_check, serve_claim, serve_ledger};
 use ringkv_cluster::node::Unanswered;
 use ringkv_cluster::node::addresses::Trust;
 use ringkv_peer::{
@@ -92,6 +92,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             Some(Unanswered::Forwarded(update)) => server.updates.accept_forwarded(update).encode(out),
             Some(Unanswered::Value(request)) => return Ok(value_transfer::serve(context, peer, request)),
             Some(Unanswered::Ledger(request)) => serve_ledger(&server.coordinator, peer, &request).encode(out),
+            Some(Unanswered::Check(request)) => serve_check(&server.coordinator, peer, request, now).encode(out),
             Some(Unanswered::Server(request)) => return serve(context, peer, request),
         },
     }

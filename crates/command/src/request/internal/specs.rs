@@ -66,9 +66,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RBrief, "rbrief", -3, "Returns the records that are shown here, without some long strings.")
         .flags(READ.union(Flags::FAST))
         .arguments(&[Argument::string("marks"), Argument::string("key").multiple()]),
-    command(CommandId::RCheck, "rcheck", 3, "Names the keys that have other versions here than the sender has read.")
+    command(CommandId::RCheck, "rcheck", -3, "Names the keys that have other versions here than the sender has read.")
         .flags(READ.union(Flags::FAST))
-        .arguments(&[Argument::string("word"), Argument::string("entries")]),
+        .arguments(&[Argument::string("word"), Argument::string("entries"), Argument::string("id").optional()]),
     command(CommandId::RValue, "rvalue", -3, "Sends or fetches a large value in parts, or uses it in a request.")
         .flags(WRITE)
         .arguments(&[Argument::string("word"), Argument::string("argument").multiple()]),

@@ -97,7 +97,7 @@ fn serve_with_values(
             None => {}
             Some(Unanswered::LargeRecord(key, record)) => reply_large(context, key, &record),
             Some(Unanswered::Forwarded(update)) => context.server.updates.accept_forwarded(update).encode(out),
-            Some(Unanswered::Value(_) | Unanswered::Server(_) | Unanswered::Ledger(_)) => {
+            Some(Unanswered::Value(_) | Unanswered::Server(_) | Unanswered::Ledger(_) | Unanswered::Check(_)) => {
                 reply::error(out, NO_LARGE_VALUES);
             }
         },
