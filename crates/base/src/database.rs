@@ -9,6 +9,8 @@
 //!
 //! A name to which a [rule](crate::hash_tags) gives a hash tag has a longer prefix: that of database 0, the tag in braces, and the
 //! number of its database. No other key has a brace behind that prefix.
+//!
+//! Two further databases are *hidden*. No client can select them, so every listing of keys passes over them.
 
 use std::ops::Deref;
 
@@ -29,6 +31,10 @@ const INTERNAL_CODE: [u8; 2] = [1, GROUP_SIZE];
 /// What the prefix of a key with a [`Tag`] begins with, and its length.
 const TAGGED: [u8; PREFIX_BYTES + 1] = *b"\xff\xc0\xdb\xfe\x01\x00\x1a\x79{";
 const TAGGED_PREFIX_BYTES: usize = TAGGED.len() + 4;
+
+/// The prefix of [`Database::UPLOADS`]: that of database 0, and a zero byte, which leaves the checksum at 0. In no
+/// release does a client's key begin like that, so the stored keys of earlier releases stay where they are.
+const UPLOAD_PREFIX: [u8; PREFIX_BYTES + 1] = *b"\xff\xc0\xdb\xfe\x01\x00\x1a\x79\x00";
 
 /// What stands before a name in its key.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -84,8 +90,10 @@ impl Database {
     pub const BASIC_COUNT: u16 = 16;
     /// The database of a connection that has selected none.
     pub const DEFAULT: Self = Self(0);
-    /// The keys that nodes keep for themselves. No client can select it.
+    /// The hidden database of the commit records, which nodes keep for themselves.
     pub const INTERNAL: Self = Self(Self::COUNT);
+    /// The hidden database of the large values that clients are writing part by part: see [`upload_key`].
+    pub const UPLOADS: Self = Self(Self::COUNT + 1);
 
     /// The database with this number, if there is one.
     #[must_use]
@@ -102,6 +110,13 @@ impl Database {
     #[must_use]
     pub fn is_extended(self) -> bool {
         (Self::BASIC_COUNT..Self::COUNT).contains(&self.0)
+    }
+
+    /// Whether no client can select it. Its keys are in no report, event or backup.
+    #[must_use]
+    #[inline]
+    pub fn is_hidden(self) -> bool {
+        self.0 >= Self::COUNT
     }
 
     /// The database of a key.
@@ -123,11 +138,12 @@ impl Database {
         [&*self.prefix_for(name, None), name].concat().into()
     }
 
-    /// What stands before `name` in its key. Internal keys get no tag.
+    /// What stands before `name` in its key. The keys of hidden databases get no tag.
     #[inline]
     pub(crate) fn prefix_for(self, name: &[u8], tag: Option<Tag>) -> Prefix {
         match (tag, u8::try_from(self.0)) {
             (Some(Tag(tag)), Ok(number)) => Prefix::of(&[&TAGGED, &tag, &[b'}', number]]),
+            _ if self == Self::UPLOADS => Prefix::of(&[&UPLOAD_PREFIX]),
             _ if self != Self::DEFAULT || has_prefix(name) => Prefix::of(&[&self.prefix()]),
             _ => Prefix::default(),
         }
@@ -153,6 +169,16 @@ impl Database {
         }
         Self::new(u16::from(group / GROUP_STEP) * u16::from(GROUP_SIZE) + u16::from(place))
     }
+}
+
+/// The hidden key that collects the parts of a value for `key`, in the upload with this `id`.
+///
+/// It has the slot of `key`, and so the same replicas, which can move the value without sending it. It also contains
+/// `key`, so a client reaches only the uploads of keys that it may write.
+#[must_use]
+pub fn upload_key(key: &[u8], id: i64) -> Bytes {
+    let Tag(tag) = Tag::of(Slot::of_key(key));
+    Database::UPLOADS.qualify(&[b"{", &tag[..], b"}", &id.to_be_bytes(), key].concat())
 }
 
 /// The name of a key, as clients of its database know it.
@@ -187,6 +213,9 @@ fn split_prefix(key: &[u8]) -> Option<(Database, &[u8])> {
     if let Some([_, _, b'}', number, name @ ..]) = key.strip_prefix(&TAGGED) {
         return Some((Database((*number).into()), name));
     }
+    if let Some(name) = key.strip_prefix(&UPLOAD_PREFIX) {
+        return Some((Database::UPLOADS, name));
+    }
     let (prefix, name) = key.split_first_chunk::<PREFIX_BYTES>()?;
     let database = Database::of_code([prefix[MAGIC.len()], prefix[MAGIC.len() + 1]])?;
     (*prefix == database.prefix()).then_some((database, name))
@@ -201,7 +230,7 @@ mod tests {
     fn a_key_tells_its_database_and_has_the_slot_of_its_name() {
         let imitations = Database::all().map(|database| Bytes::from([&database.prefix()[..], b"k"].concat()));
         for name in ["", "k", "{tag}k", "a}b", "{}k"].map(Bytes::from).into_iter().chain(imitations) {
-            for database in Database::all().chain([Database::INTERNAL]) {
+            for database in Database::all().chain([Database::INTERNAL, Database::UPLOADS]) {
                 let key = database.qualify(&name);
                 assert_eq!((Database::of(&key), name_of(&key)), (database, &name[..]));
                 assert_eq!(Slot::of_key(&key), Slot::of_key(&name));
@@ -221,7 +250,20 @@ mod tests {
     }
 
     #[test]
+    fn the_key_of_an_upload_is_hidden_and_has_the_slot_of_its_key() {
+        let tagged = [&*Database(3).prefix_for(b"k", Some(Tag::of(Slot::FIRST))), b"k"].concat();
+        for key in [&b""[..], b"queue", b"{tag}:queue", b"open{brace", b"{}empty", &tagged] {
+            let hidden = upload_key(key, 7);
+            assert!(Database::of(&hidden).is_hidden());
+            assert_eq!(Slot::of_key(&hidden), Slot::of_key(key));
+            assert_ne!(hidden, upload_key(key, 8));
+            assert_eq!(name_of(&Database::DEFAULT.qualify(&hidden)), hidden, "no name reaches it");
+        }
+    }
+
+    #[test]
     fn prefixes_never_change() {
+        assert_eq!(Database::UPLOADS.qualify(b"k"), [&Database::DEFAULT.prefix()[..], b"\0k"].concat());
         assert_eq!(
             Database(3).prefix_for(b"k", Some(Tag::of(Slot::of_key(b"mail"))))[PREFIX_BYTES..],
             *b"{\xa4\x85}\x03"

@@ -351,5 +351,5 @@ impl State {
 }
 
 fn of_clients<'k>(keys: impl Iterator<Item = &'k [u8]>) -> impl Iterator<Item = &'k [u8]> {
-    keys.take(KEYS_MAX).filter(|key| Database::of(key) != Database::INTERNAL)
+    keys.take(KEYS_MAX).filter(|key| !Database::of(key).is_hidden())
 }

@@ -23,14 +23,18 @@ impl KeyEvent {
     /// The key was dropped to free memory.
     pub const EVICTED: Self = Self('e', "evicted");
 
-    /// Adds the messages that `classes` ask for.
+    /// Adds the messages that `classes` ask for. The keys of hidden databases have none.
     pub fn add_messages(self, key: &[u8], classes: EventClasses, messages: &mut Vec<OwnedMessage>) {
+        let database = Database::of(key);
+        if database.is_hidden() {
+            return;
+        }
         let (Self(class, event), name) = (self, name_of(key));
         for (letter, kind, subject, payload) in
             [('K', "keyspace", name, event.as_bytes()), ('E', "keyevent", event.as_bytes(), name)]
         {
             if classes.contains(class) && classes.contains(letter) {
-                let channel = [format!("__{kind}@{}__:", Database::of(key).number()).as_bytes(), subject].concat();
+                let channel = [format!("__{kind}@{}__:", database.number()).as_bytes(), subject].concat();
                 messages.push(Message { is_sharded: false, channel: &channel, payload }.into());
             }
         }

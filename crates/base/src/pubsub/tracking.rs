@@ -249,7 +249,7 @@ impl Tracking {
 
     /// Tells the clients that a key has changed. It has a `state` if that was a write.
     pub fn invalidate(&self, key: &[u8], state: impl FnOnce() -> Option<KeyState>) {
-        if Database::of(key) == Database::INTERNAL {
+        if Database::of(key).is_hidden() {
             return;
         }
         let (table, name, state) = (&mut *self.0.lock(), name_of(key), LazyCell::new(state));

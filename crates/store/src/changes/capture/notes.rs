@@ -296,7 +296,7 @@ impl OpenCaptures {
     #[inline]
     fn visit(&self, key: &[u8], mut visit: impl FnMut(&Arc<Capture>)) {
         self.by_prefix.visit(key, &mut visit);
-        if !self.without_prefixes.is_empty() && Database::of(key) != Database::INTERNAL {
+        if !self.without_prefixes.is_empty() && !Database::of(key).is_hidden() {
             self.without_prefixes.iter().for_each(visit);
         }
     }

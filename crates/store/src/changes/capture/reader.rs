@@ -142,7 +142,7 @@ impl CaptureReader<'_> {
 }
 
 fn shown(record: &StoredRecord) -> Option<StoredRecord> {
-    if Database::of(record.key()) == Database::INTERNAL {
+    if Database::of(record.key()).is_hidden() {
         return None;
     }
     record.mark_observed();
