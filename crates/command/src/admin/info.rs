@@ -28,7 +28,6 @@ use ringkv_base::activity::ratio;
 use ringkv_base::activity::report::{ACTIVITY, HISTORY, encode};
 use ringkv_base::codec::reply;
 use ringkv_base::config::ClientView;
-use ringkv_base::database::Database;
 use ringkv_base::health::placement::Placement;
 use ringkv_base::pubsub::SubscriptionKind;
 use ringkv_base::redis_version::RedisVersion;
@@ -333,7 +332,7 @@ impl<'a> Report<'a> {
     /// cluster.
     fn add_keyspace(&mut self) {
         let counts = self.counts().live_keys_by_database;
-        for (database, keys) in counts.into_iter().filter(|&(database, _)| database != Database::INTERNAL) {
+        for (database, keys) in counts.into_iter().filter(|&(database, _)| !database.is_hidden()) {
             let ExpiryStats { keys: expires, average_ttl_ms } =
                 self.server.replica.store.expiry_stats(database, self.now);
             self.field(

@@ -38,7 +38,7 @@ impl Replica {
 
     /// Notes that keys of `database` are about to be written through this node.
     pub fn use_database(&self, database: Database) {
-        if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
+        if database != Database::DEFAULT && !database.is_hidden() {
             self.has_selected_database.store(true, Ordering::SeqCst);
         }
     }

@@ -111,8 +111,7 @@ async fn report_changes(server: &Server) {
                 Changed::All => TrackingRequest::All,
                 Changed::Keys(keys) => {
                     let is_remote = |key: &[u8]| {
-                        Database::of(key) != Database::INTERNAL
-                            && !replica.topology.replicas(Slot::of_key(key)).contains(node)
+                        !Database::of(key).is_hidden() && !replica.topology.replicas(Slot::of_key(key)).contains(node)
                     };
                     let keys: Vec<_> =
                         keys.iter().filter(|(key, _)| is_remote(key)).map(|(key, state)| (&key[..], *state)).collect();
