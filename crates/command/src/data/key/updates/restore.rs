@@ -13,7 +13,8 @@ use crate::request::work::Work;
 
 /// RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] [APPEND length].
 ///
-/// With APPEND, the payload is the next part of a value that has this length so far. The tools send large values in that way.
+/// With APPEND, the payload is the next part of a value that has this length so far. An
+/// [upload](crate::data::key::upload) collects a large value in that way.
 ///
 /// IDLETIME and FREQ are checked and then ignored, since nothing tracks them. A time to live whose end overflows is
 /// refused; Redis overflows there and deletes the key.
