@@ -17,6 +17,8 @@
 //! * As a proposer it passes over HELLO in a transaction, whose later commands then reply in the former protocol.
 //! * It gives no early answer to a check, so checks for it have no id (`coordinator/reads/checks.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
+//! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
+//!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).
 //!
 //! # What 0.6.0 needs
 //!

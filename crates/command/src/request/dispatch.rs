@@ -37,7 +37,7 @@ use crate::catalog::table;
 use crate::catalog::unsupported::Reason;
 use crate::data::key::expiry::ExpiryUnit;
 use crate::data::key::read_query::ReadQuery;
-use crate::data::key::{databases, objects, scan, wait};
+use crate::data::key::{databases, objects, scan, upload, wait};
 use crate::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use crate::server::Server;
 use crate::services::scripting::functions::commands as functions;
@@ -413,6 +413,7 @@ impl Context<'_> {
             Id::ObjectIdleTime => objects::idle_time(self, spec),
             Id::ObjectFreq => objects::frequency(self, spec),
             Id::Move => databases::serve_move(self, spec),
+            Id::Restore => upload::serve_restore(self, spec),
             _ if let Some(blocking) = spec.blocking => self.block(spec, blocking),
             _ if let Some(parse) = spec.read => self.read_one(spec, parse),
             _ if spec.counts_lookup => self.read_and_write(spec),

@@ -4,6 +4,7 @@ use ringkv_base::ring::Slot;
 
 use crate::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::data::key::expiry::parse_set_options;
+use crate::data::key::upload::ends_upload;
 use crate::errors::{CommandError, OUT_OF_MEMORY};
 use crate::request::context::Context;
 use crate::request::updates::{Motive, WriteWay};
@@ -18,7 +19,7 @@ pub(crate) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(
     if spec.flags.contains(Flags::WRITE) && node.persistence.is_any_disk_unwell() {
         check_logs(context, spec).map_err(CommandError::text)?;
     }
-    if spec.flags.contains(Flags::DENYOOM) {
+    if spec.flags.contains(Flags::DENYOOM) && !ends_upload(spec, context.request) {
         let args: Vec<&[u8]> = context.request.args().collect();
         let is_full = |position: usize| node.memory.is_slot_full(Slot::of_key(args[position]));
         // What has no keys, such as a library of functions, is kept by all nodes.

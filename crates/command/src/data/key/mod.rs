@@ -14,4 +14,5 @@ pub(crate) mod several_writes;
 mod snapshot_reads;
 pub(crate) mod specs;
 pub(crate) mod updates;
+pub(crate) mod upload;
 pub(crate) mod wait;
