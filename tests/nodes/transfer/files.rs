@@ -218,7 +218,7 @@ fn redis_cli_gets_the_whole_cluster_from_one_node_or_fails() {
 }
 
 /// How often the node at `port` has served a command.
-fn calls(port: u16, command: &str) -> u64 {
+pub(crate) fn calls(port: u16, command: &str) -> u64 {
     let info = ask(port, "INFO commandstats");
     let count = info
         .text()

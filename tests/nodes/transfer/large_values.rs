@@ -1,9 +1,11 @@
 //! Values that nodes send in pieces, and that the tools write in parts.
 
+use std::fs;
+
 use super::files::import;
 use super::setup::{Redis, Transfer, ask, run};
 use super::{follow, live};
-use crate::harness::{Cluster, Layout, RawClient, Reply, require};
+use crate::harness::{Cluster, Layout, RawClient, Reply, Requirement, require};
 
 /// The size of the elements of each value. The tools divide a value of more than 4 MiB.
 const VALUE_BYTES: usize = 6 << 20;
@@ -59,6 +61,27 @@ fn large_values_of_all_types_go_through_an_import_a_backup_and_a_restore() {
     Transfer::start(&format!("restore --from {}", store.path().display()), target.ports[0]).expect(0, "with 6 keys");
     assert_eq!(details(target.ports[0]), details(redis.port));
     redis.assert_equals(target.ports[0]);
+}
+
+#[test]
+fn large_values_are_in_the_files_that_a_node_sends() {
+    require!(Redis7, RedisCli);
+    let redis = with_large_values();
+    let cluster = three_nodes();
+    let port = cluster.ports[1];
+    import(&redis.save(), "", &cluster).expect(0, "Imported 6 keys");
+
+    let directory = tempfile::tempdir().unwrap();
+    let mut download = Requirement::RedisCli.command();
+    download.args(["-p", &port.to_string(), "--rdb", "snapshot.rdb"]).current_dir(&directory);
+    assert!(download.output().unwrap().status.success());
+    let own_copies = format!("backup --without-quorum --to {}", directory.path().display());
+    Transfer::start(&own_copies, port).expect(0, "with 6 keys");
+    for name in ["snapshot.rdb", "dump.rdb"] {
+        let copy = Redis::start(Some(&fs::read(directory.path().join(name)).unwrap()));
+        assert_eq!(ask(copy.port, "DEBUG DIGEST"), ask(redis.port, "DEBUG DIGEST"), "{name}");
+        assert_eq!(details(copy.port), details(redis.port), "{name}");
+    }
 }
 
 #[test]
@@ -132,9 +155,10 @@ fn an_import_that_cannot_be_completed_leaves_no_part_of_a_value() {
     import(&file, "", &cluster).expect(0, "Imported 0 keys");
     import(&file, "--replace --retry-for 1", &cluster).expect(1, "OOM");
     assert_eq!(run(port, &["DBSIZE", "LLEN list"]), [Reply::Integer(1), Reply::Integer(1)]);
+    assert_eq!(cluster.node(0).info("keys_held").as_deref(), Some("1"));
 
-    // A user who may not rename keys sends the value whole.
-    run(port, &["CONFIG SET maxmemory 0", "ACL SETUSER limited on >secret ~* +@all -rename"]);
+    // A user who may not ask for the cluster's release sends the value whole.
+    run(port, &["CONFIG SET maxmemory 0", "ACL SETUSER limited on >secret ~* +@all -info"]);
     import(&file, "--replace --user limited --password secret", &cluster).expect(0, "Imported 1 key");
     assert_eq!(run(port, &["DBSIZE", "LLEN list"]), [Reply::Integer(1), Reply::Integer(200)]);
 }

@@ -19,3 +19,4 @@ mod restoring;
 mod scheduled;
 mod setup;
 mod shards;
+mod uploads;

@@ -225,9 +225,9 @@ impl Loader {
         if has_expired || first.database >= self.limits.databases {
             return Ok(Destination::Nowhere);
         }
-        if !upload::is_possible(&mut self.cluster, self.limits, &first.key)? {
+        let Some(upload) = Upload::prepare(&mut self.cluster, self.limits, first)? else {
             return Ok(Destination::Memory(Joined::default()));
-        }
+        };
         if self.mode == Mode::Keep && upload::exists(&mut self.cluster, first)? {
             return Ok(Destination::Existing);
         }
@@ -238,7 +238,7 @@ impl Loader {
         {
             return Err(upload::unwritten(first, problem));
         }
-        Ok(Destination::Cluster(Upload::new(first)))
+        Ok(Destination::Cluster(upload))
     }
 
     /// Adds a key to the batches.

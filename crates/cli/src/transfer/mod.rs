@@ -30,6 +30,7 @@ mod signals;
 mod snapshot;
 mod source;
 mod summary;
+mod temporary_key;
 mod upload;
 
 use super::Failure;

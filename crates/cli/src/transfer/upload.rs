@@ -1,57 +1,24 @@
 //! Writes a large value part by part, so that neither the tool nor a node needs a second copy of it.
 //!
-//! The parts are added to a temporary key with an expiry, by the option APPEND of RESTORE. One transaction then renames that key,
-//! so no client sees a part of the value under its name, and an interrupted upload leaves nothing for long. Each request may be
-//! repeated. The name is new for each upload, so a request that a hanging node carries out late cannot reach a later one.
+//! The option UPLOAD of RESTORE adds the parts to a hidden key with an expiry, and then gives the value its name in one
+//! transaction. So no client sees a part of the value, and an interrupted upload leaves nothing for long. Each request
+//! may be repeated. Each upload has a new id, so a request that a hanging node carries out late reaches no later one.
 
 use std::time::Duration;
 
 use ringkv_base::rdb::{self, EarlierParts, Entry};
-use ringkv_base::ring::Slot;
 use ringkv_base::time::WallClock;
 use ringkv_base::value::Value;
 
 use super::client::Client;
 use super::loader::Limits;
+use super::temporary_key::TemporaryKey;
 use super::{describe_key, failure};
 use crate::Failure;
 use crate::connection::{Reply, Request};
 
-/// A temporary key expires so long after its latest part, plus the time for which a request is repeated.
+/// The parts expire so long after the latest one, plus the time for which a request is repeated.
 const LEASE: Duration = Duration::from_mins(1);
-
-/// Whether the limits allow uploads, and the user may send their commands for this key. It changes nothing.
-pub(super) fn is_possible(cluster: &mut Client, limits: Limits, key: &[u8]) -> Result<bool, Failure> {
-    if limits.keeps_large_values_out() {
-        return Ok(false);
-    }
-    let unused = temporary_name(key);
-    let probes: [&[&[u8]]; 9] = [
-        &[b"RESTORE", &unused, b"0", b"", b""],
-        &[b"PERSIST", &unused],
-        &[b"PEXPIREAT", &unused, b"1"],
-        &[b"RENAME", &unused, key],
-        &[b"RENAMENX", &unused, key],
-        &[b"DEL", &unused],
-        &[b"EXISTS", &unused],
-        &[b"MULTI"],
-        &[b"EXEC"],
-    ];
-    Ok(!cluster.are_denied(&probes.map(Request::new))?.contains(&true))
-}
-
-/// A name that no key has. It has the slot of `key`, and so its replicas, and begins with it, as patterns of permissions demand.
-fn temporary_name(key: &[u8]) -> Vec<u8> {
-    let slot = Slot::of_key(key);
-    let mut name = key.to_vec();
-    loop {
-        name.truncate(key.len());
-        name.extend_from_slice(format!("~ringkv-upload-{:016x}", fastrand::u64(..)).as_bytes());
-        if Slot::of_key(&name) == slot {
-            return name;
-        }
-    }
-}
 
 /// How an upload has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,25 +32,58 @@ pub(super) enum Outcome {
 /// A value of which the cluster has some parts.
 pub(super) struct Upload {
     database: u64,
-    name: Vec<u8>,
+    key: Vec<u8>,
+    place: Place,
     /// The bytes or elements that are sent.
     length: usize,
 }
 
+/// Where the cluster collects the parts.
+enum Place {
+    /// In the hidden key that belongs to this id.
+    Hidden { id: Vec<u8> },
+    /// In a key that clients can see, because some node has release 0.6.0.
+    Visible(TemporaryKey),
+}
+
 impl Upload {
-    pub(super) fn new(entry: &Entry) -> Self {
-        Self { database: entry.database, name: temporary_name(&entry.key), length: 0 }
+    /// An upload of the value of `entry`; `None` if the limits or the permissions allow none. It changes nothing.
+    pub(super) fn prepare(cluster: &mut Client, limits: Limits, entry: &Entry) -> Result<Option<Self>, Failure> {
+        if limits.keeps_large_values_out() {
+            return Ok(None);
+        }
+        let key = entry.key.clone();
+        let place = match cluster.call(0, &[b"INFO", b"server"])?.info_field("ringkv_cluster_release") {
+            None => return Ok(None),
+            Some("0.6") => Place::Visible(TemporaryKey::new(&key)),
+            Some(_) => Place::Hidden { id: fastrand::i64(0..).to_string().into_bytes() },
+        };
+        let probes = match &place {
+            Place::Hidden { .. } => {
+                vec![Request::new(&[b"RESTORE", &key, b"0", b"", b""]), Request::new(&[b"EXISTS", &key])]
+            }
+            Place::Visible(temporary) => temporary.probes(&key),
+        };
+        if cluster.are_denied(&probes)?.contains(&true) {
+            return Ok(None);
+        }
+        Ok(Some(Self { database: entry.database, key, place, length: 0 }))
     }
 
     /// Sends the next part of the key.
     pub(super) fn append(&mut self, cluster: &mut Client, entry: &Entry) -> Result<(), Failure> {
         let live = entry.content.value.clone().and_then(|part| part.without_expired_fields(WallClock::System.now()));
         let Some(part) = live else { return Ok(()) };
-        let lease = (LEASE + cluster.retry_period()).as_millis().to_string();
+        let lease = (LEASE + cluster.retry_period()).as_millis().to_string().into_bytes();
         let payload = rdb::dump(part.as_ref());
-        let length = self.length.to_string();
-        let words: [&[u8]; 6] = [b"RESTORE", &self.name, lease.as_bytes(), &payload, b"APPEND", length.as_bytes()];
-        match cluster.call(self.database, &words)? {
+        let length = self.length.to_string().into_bytes();
+        let request = match &self.place {
+            Place::Hidden { id } => {
+                Request::new(&[b"RESTORE", &self.key, &lease, &payload, b"UPLOAD", id, b"APPEND", &length])
+            }
+            Place::Visible(temporary) => temporary.append(&lease, &payload, &length),
+        };
+        match cluster.call_with(self.database, request)? {
             Reply::Simple(_) => self.length += part.as_ref().length(),
             other => return Err(unwritten(entry, other.problem())),
         }
@@ -95,16 +95,21 @@ impl Upload {
         if self.length == 0 {
             return Ok(Outcome::Expired);
         }
-        let begun = Request::new(&[b"MULTI"]);
-        let request = match entry.expires_at {
-            Some(time) => begun.and(&[b"PEXPIREAT", &self.name, time.0.to_string().as_bytes()]),
-            None => begun.and(&[b"PERSIST", &self.name]),
+        let expiry = entry.expires_at.map_or(0, |time| time.0).to_string().into_bytes();
+        let request = match &self.place {
+            Place::Hidden { id } => {
+                let mut words: Vec<&[u8]> = vec![b"RESTORE", &self.key, &expiry, b"", b"UPLOAD", id, b"COMMIT"];
+                if replaces {
+                    words.push(b"REPLACE");
+                }
+                Request::new(&words)
+            }
+            Place::Visible(temporary) => temporary.commit(&self.key, &expiry, replaces),
         };
-        let rename: &[u8] = if replaces { b"RENAME" } else { b"RENAMENX" };
-        let request = request.and(&[rename, &self.name, &entry.key]).and(&[b"DEL", &self.name]).and(&[b"EXEC"]);
         let retries = cluster.retries;
         let reply = cluster.call_with(self.database, request)?;
         let Reply::Array(replies) = &reply else { return Err(unwritten(entry, reply.problem())) };
+        // These are the replies to PERSIST or PEXPIREAT, to RENAME or RENAMENX, and to DEL.
         match &replies[..] {
             [Reply::Integer(1), Reply::Simple(_) | Reply::Integer(1), _] => Ok(Outcome::Written),
             [Reply::Integer(1), Reply::Integer(0), _] => Ok(Outcome::Existing),
@@ -121,7 +126,11 @@ impl Upload {
 
     /// Frees the parts at once, if the cluster answers. Otherwise they expire.
     pub(super) fn abandon(&self, cluster: &mut Client) {
-        cluster.run_once(self.database, &[Request::new(&[b"DEL", &self.name])]);
+        let request = match &self.place {
+            Place::Hidden { id } => Request::new(&[b"RESTORE", &self.key, b"0", b"", b"UPLOAD", id, b"ABORT"]),
+            Place::Visible(temporary) => temporary.abort(),
+        };
+        cluster.run_once(self.database, &[request]);
     }
 }
 
@@ -157,19 +166,5 @@ impl Joined {
         entry.content.value = self.0.take();
         entry.earlier = EarlierParts::default();
         Ok(Some(entry))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_temporary_name_has_the_slot_and_the_prefix_of_its_key() {
-        for key in ["", "queue", "{tag}:queue", "open{brace", "{}empty"].map(str::as_bytes) {
-            let name = temporary_name(key);
-            assert!(name.starts_with(key) && name != temporary_name(key));
-            assert_eq!(Slot::of_key(&name), Slot::of_key(key));
-        }
     }
 }

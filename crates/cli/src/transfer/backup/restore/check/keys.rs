@@ -15,7 +15,7 @@ use crate::transfer::backup::restore::groups::{GROUP_KEYS, Group};
 use crate::transfer::client::Client;
 use crate::transfer::loader::Limits;
 use crate::transfer::progress::{Progress, bar};
-use crate::transfer::upload::{self, Joined};
+use crate::transfer::upload::{Joined, Upload};
 use crate::transfer::{describe_key, failure};
 
 /// No payload of RESTORE is so many times as large as its value in memory. Only values that may be too long are encoded.
@@ -66,7 +66,7 @@ impl Keys<'_> {
             // A value that cannot be uploaded in parts is checked as the whole that the restore is going to send.
             if entry.has_more
                 && entry.earlier.count == 0
-                && !upload::is_possible(self.cluster, self.limits, &entry.key)?
+                && Upload::prepare(self.cluster, self.limits, &entry)?.is_none()
             {
                 joined = Some(Joined::default());
             }
