@@ -48,7 +48,7 @@ pub use admin::client::monitor::stop as stop_monitoring;
 pub use admin::client::pause::PauseScope;
 pub use admin::client::registry::{Client, ClientInfo};
 pub use admin::client::remote_tracking::track_remote_keys;
-pub use admin::client::state::{ReplyMode, SessionState};
+pub use admin::client::state::{ReplyMode, SessionState, SyncOptions};
 pub use admin::client::tracked_commands::settle_own_writes;
 pub use admin::cluster::{hex_node_id, is_wildcard, split_address};
 pub use admin::config::cluster_settings::{load_settings, replicate_settings, storage_settings};

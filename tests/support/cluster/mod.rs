@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkv::command::{Commands, ServerOptions, reply_of, run_in_order};
+use ringkv::command::{Commands, Server, ServerOptions, reply_of, run_in_order};
 use ringkv::config::{ClusterConfig, DiskConfig, ServerConfig};
 use ringkv::coordinator::{
     ConsistentHashingKvStore, Executor, Operation, OperationKind, QuorumError, Update, UpdateEngine,
@@ -64,6 +64,10 @@ impl ClusterNode {
     /// The replies to the updates of one pipeline.
     pub(crate) async fn update(&self, updates: Vec<Update>) -> Vec<Bytes> {
         run_in_order(&self.updates, updates).await.into_iter().map(reply_of).collect()
+    }
+
+    pub(crate) fn server(&self) -> Arc<Server> {
+        Arc::clone(&self.instance.server)
     }
 
     pub(crate) fn local(&self) -> &Node {

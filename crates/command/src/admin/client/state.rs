@@ -177,11 +177,14 @@ impl SessionState {
 
 /// The options that a client has set by REPLCONF.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "a client sets each of them by name")]
 pub struct SyncOptions {
     pub(crate) supports_eof_marker: bool,
     pub(crate) wants_file_only: bool,
     /// Whether the file is to have what this node holds, and not what quorums do.
     pub(crate) wants_own_copy: bool,
+    /// Whether the nodes must not pause for the file, which then has keys of different moments.
+    pub(crate) wants_no_pause: bool,
 }
 
 /// The replies that a client gets, as set by CLIENT REPLY.
