@@ -238,11 +238,12 @@ impl Session {
 
     /// Serves SYNC, no faster than the client reads. A file that cannot be completed lacks its end.
     async fn sync(&mut self, killed: &KillToken) -> BatchEnd {
-        let (coordinator, began) = (Arc::clone(&self.server.coordinator), Instant::now());
-        let (mut file, mut has_begun) = (RdbStream::new(&self.server, self.state.sync_options).await, false);
+        let began = Instant::now();
+        let mut file = RdbStream::new(Arc::clone(&self.server), self.state.sync_options);
+        let mut has_begun = false;
         let sent = async {
-            while let Some(piece) = file.next(&coordinator).await? {
-                if let Some(hold) = coordinator.node.persistence.hold_replies(began)
+            while let Some(piece) = file.next_piece().await? {
+                if let Some(hold) = self.server.node.persistence.hold_replies(began)
                     && !hold.await
                 {
                     return Err(io::Error::other("ERR the disk has failed"));
@@ -250,7 +251,7 @@ impl Session {
                 if killed.is_killed() {
                     break;
                 }
-                has_begun = true;
+                has_begun |= piece != RdbStream::KEEP_ALIVE;
                 self.send(&piece, 0, Vec::new(), killed).await?;
                 tokio::task::yield_now().await;
             }

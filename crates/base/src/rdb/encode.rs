@@ -47,7 +47,7 @@ pub(super) fn record_type(value: ValueRef<'_>, version: RdbVersion) -> u8 {
 
 /// Encodes as much of a value as a version holds, piece by piece. Each call has to get the same value.
 #[derive(Clone, Debug)]
-pub struct ValueEncoder {
+pub(super) struct ValueEncoder {
     record_type: u8,
     streams: StreamFormat,
     elements: Cursor,

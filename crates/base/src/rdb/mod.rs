@@ -31,7 +31,6 @@ mod tests;
 mod writer;
 
 pub use decode::Decoded;
-pub use encode::ValueEncoder;
 pub use error::{RdbError, Unsupported};
 pub use format::{FIELD_EXPIRY_MAX, RdbVersion};
 pub use index::IndexDefinition;
@@ -40,4 +39,4 @@ pub use payload::{Payload, PayloadEncoder, dump, dump_as, dump_libraries, librar
 pub use reader::{Entry, Item, Reader};
 pub use stored_payload::StoredPayload;
 pub use stream_format::StreamFormat;
-pub use writer::Writer;
+pub use writer::{PayloadCopy, Writer};

@@ -2,9 +2,12 @@
 
 use std::io::{self, Write};
 
+use super::encode::ValueEncoder;
 use super::format::{RdbVersion, opcode};
 use super::index::IndexDefinition;
-use super::{StoredPayload, StreamFormat, ValueEncoder, crc64, encode, increment, output};
+use super::payload::FOOTER_BYTES;
+use super::{StoredPayload, StreamFormat, crc64, encode, increment, output};
+use crate::database::{Database, name_of};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::value::pieces::PIECE_BYTES;
@@ -22,6 +25,26 @@ pub struct Writer<W> {
     database: Option<u64>,
     /// The buffer in which a key is encoded.
     record: Vec<u8>,
+}
+
+/// A key whose value [`Writer::copy_piece`] copies from a payload of ringkv while that arrives.
+pub struct PayloadCopy {
+    /// The key as it is stored, with the prefix of its database.
+    key: Vec<u8>,
+    expires_at: Option<UnixMs>,
+    /// How many bytes of the payload have arrived.
+    position: usize,
+    /// Where the value ends in the payload. It begins behind the type.
+    value_end: usize,
+}
+
+impl PayloadCopy {
+    /// The copy for a stored `key` whose payload has this length. An empty payload writes no key.
+    #[must_use]
+    pub fn new(key: &[u8], expires_at: Option<UnixMs>, payload_len: usize) -> Self {
+        let value_end = payload_len.saturating_sub(FOOTER_BYTES);
+        Self { key: key.to_vec(), expires_at, position: 0, value_end }
+    }
 }
 
 impl<W: Write> Writer<W> {
@@ -130,34 +153,12 @@ impl<W: Write> Writer<W> {
         expires_at: Option<UnixMs>,
         value: ValueRef<'_>,
     ) -> io::Result<()> {
-        let mut encoder = self.begin_entry(database, key, expires_at, value)?;
-        while !self.write_piece(&mut encoder, value)? {}
-        Ok(())
-    }
-
-    /// Writes a key without the elements of its value, which [`Self::write_piece`] has to add.
-    ///
-    /// # Errors
-    /// Those of the sink.
-    pub fn begin_entry(
-        &mut self,
-        database: u64,
-        key: &[u8],
-        expires_at: Option<UnixMs>,
-        value: ValueRef<'_>,
-    ) -> io::Result<ValueEncoder> {
-        self.write_record(|writer, record| {
+        let mut encoder = self.write_record(|writer, record| {
             writer.append_key(record, (database, key), expires_at, encode::record_type(value, writer.version));
             ValueEncoder::begin(record, value, writer.version, writer.streams)
-        })
-    }
-
-    /// Writes the next piece of the value with which `encoder` was begun, and returns whether that was the last.
-    ///
-    /// # Errors
-    /// Those of the sink.
-    pub fn write_piece(&mut self, encoder: &mut ValueEncoder, value: ValueRef<'_>) -> io::Result<bool> {
-        self.write_record(|_, record| encoder.append(record, PIECE_BYTES, value))
+        })?;
+        while !self.write_record(|_, record| encoder.append(record, PIECE_BYTES, value))? {}
+        Ok(())
     }
 
     /// Whether [`Self::copy_entry`] gives the file the same value as decoding the payload would.
@@ -178,6 +179,25 @@ impl<W: Write> Writer<W> {
     ) -> io::Result<()> {
         self.write_record(|writer, record| writer.append_key(record, (database, key), expires_at, payload.value_type))?;
         payload.for_each_piece(|piece| self.write(piece))
+    }
+
+    /// Writes what the next `piece` of a payload has of the key. The file has to be one of [`Self::new`], which takes
+    /// the value of every payload of ringkv as it is.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn copy_piece(&mut self, copy: &mut PayloadCopy, piece: &[u8]) -> io::Result<()> {
+        let mut content = &piece[..piece.len().min(copy.value_end.saturating_sub(copy.position))];
+        if copy.position == 0
+            && let Some(&value_type) = content.split_off_first()
+        {
+            let database = Database::of(&copy.key).number().into();
+            self.write_record(|writer, record| {
+                writer.append_key(record, (database, name_of(&copy.key)), copy.expires_at, value_type);
+            })?;
+        }
+        copy.position += piece.len();
+        self.write(content)
     }
 
     fn append_key(

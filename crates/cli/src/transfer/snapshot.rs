@@ -41,9 +41,15 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Asks a node of ringkv for all keys of its cluster.
+    /// Asks a node of ringkv for all keys of its cluster, without a pause. So they are not those of one moment.
     pub(super) fn of_ringkv(endpoint: &Endpoint) -> io::Result<Self> {
-        Self::ask(endpoint.connect()?)
+        let mut connection = endpoint.connect()?;
+        let reply = connection.call(&[b"REPLCONF", b"no-pause", b"1"])?;
+        // A node of 0.6.0 refuses the option, and never pauses for SYNC.
+        if reply.error_code() != Some("ERR") {
+            reply.check()?;
+        }
+        Self::ask(connection)
     }
 
     /// Asks a node for the keys that it holds itself, which needs no quorum.

@@ -2,6 +2,7 @@
 
 mod evict;
 pub(crate) mod limits;
+mod own_copy;
 pub(crate) mod specs;
 pub(crate) mod sync;
 

@@ -1,43 +1,31 @@
-//! REPLCONF and SYNC, as far as backups and `redis-cli --rdb` need them: all keys and libraries of the cluster as one RDB file.
+//! REPLCONF and SYNC, as far as `redis-cli --rdb` and the tools need them: the whole cluster as one RDB file.
 //!
 //! The file is made while it is sent, so its length is not known, and a random mark stands before and behind it. No
 //! stream of writes follows. So a client has to say that it wants none, which keeps servers from becoming replicas.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use ringkv_base::database::{Database, name_of};
-use ringkv_base::memory::job::NO_ROOM;
-use ringkv_base::rdb::{self, ValueEncoder};
-use ringkv_base::ring::{ScanPosition, Slot};
-use ringkv_base::time::UnixMs;
-use ringkv_base::util::lanes::Owner;
-use ringkv_base::util::sort;
-use ringkv_base::util::task::{BoxedFuture, spawn_blocking};
-use ringkv_base::value::Value;
+use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::rdb::Writer;
+use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::value::pieces::PIECE_BYTES;
-use ringkv_base::version::Version;
-use ringkv_cluster::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
-use ringkv_cluster::node::{Loaded, Unloaded};
-use ringkv_cluster::replica::Replica;
-use ringkv_peer::{ReadRecord, ReadValue};
+use tokio::time::Instant;
 
+use super::own_copy::OwnCopy;
 use crate::admin::client::state::SyncOptions;
 use crate::errors::CommandError;
 use crate::request::context::{Context, Flow};
 use crate::server::Server;
+use crate::services::capture::{CaptureError, CapturedKeys};
 use crate::services::scripting::functions::replication;
 
 const NO_REPLICAS: &str =
     "ERR ringkv only sends whole RDB files; use --rdb of redis-cli 6.2 or later, or `ringkv export`";
 const MARK_BYTES: usize = 40;
-/// How many keys are listed at once.
-const LISTED_KEYS: usize = 2048;
-/// How many values of other nodes are in memory at once: if values are large, and if they are small.
-const READ_KEYS_MIN: usize = 32;
-const READ_KEYS_MAX: usize = 256;
-/// The encoding of a value with so many bytes is prepared on a thread that serves no clients.
-const SLOW_BYTES: usize = 512 << 10;
+/// How long the nodes may pause in the first attempt at a snapshot. That is the default of `ringkv backup`.
+const FIRST_PAUSE_MAX: Duration = Duration::from_millis(150);
 
 /// REPLCONF [option value ...].
 pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -49,6 +37,7 @@ pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError>
             b"capa" => options.supports_eof_marker |= value == b"eof",
             b"rdb-only" => options.wants_file_only = value == b"1",
             b"own-copy" => options.wants_own_copy = value == b"1",
+            b"no-pause" => options.wants_no_pause = value == b"1",
             _ => return Err(CommandError::text(NO_REPLICAS)),
         }
     }
@@ -65,187 +54,113 @@ pub(crate) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(if context.batch.is_empty() { Flow::Sync } else { Flow::Barrier })
 }
 
-/// The reply to SYNC, piece by piece. It has every write that was acknowledged before it began, unless it is the node's own copy.
+/// The reply to SYNC, piece by piece. Unless REPLCONF has asked for less, the file is a snapshot of one moment.
 pub struct RdbStream {
-    is_own_copy: bool,
-    /// `None` after the last piece.
-    writer: Option<rdb::Writer<Vec<u8>>>,
-    mark: String,
-    /// The keys that are not listed yet, and those that are listed and not read, with their newest versions.
-    unlisted: Option<ScanRange>,
-    listed: Vec<(Bytes, Version)>,
-    /// How many keys the next piece may read from other nodes. It grows while values are small.
-    reads_max: usize,
-    /// The keys that are read and not written yet, the last one first.
-    found: Vec<Found>,
-    /// The large value that the last piece has ended in.
-    unfinished: Option<(Value, ValueEncoder)>,
+    server: Arc<Server>,
+    options: SyncOptions,
+    requested_at: Instant,
+    state: State,
 }
 
-/// A key with its expiry and its value.
-type Found = (Bytes, Option<UnixMs>, Value);
+enum State {
+    /// No attempt to begin the file has succeeded yet.
+    Waiting,
+    Writing(Box<File>),
+    /// The file is complete, or has failed.
+    Ended,
+}
+
+/// A file of which some keys are left to write.
+struct File {
+    /// Its sink has the bytes of the next piece.
+    writer: Writer<Vec<u8>>,
+    mark: String,
+    keys: Keys,
+}
+
+/// Where the keys of a file come from.
+enum Keys {
+    Cluster(Box<CapturedKeys>),
+    OwnCopy(OwnCopy),
+}
 
 impl RdbStream {
-    /// Begins the file with the libraries of functions and the definitions of indexes.
-    ///
-    /// # Panics
-    /// If writing to a buffer in memory fails, which would be a bug.
-    pub async fn new(server: &Server, options: SyncOptions) -> Self {
-        let ((), indexes) = tokio::join!(replication::catch_up(server), server.indexes.export());
-        let mark: String = std::iter::repeat_with(|| fastrand::digit(16)).take(MARK_BYTES).collect();
-        let writer = rdb::Writer::new(format!("$EOF:{mark}\r\n").into_bytes(), server.replica.wall.now());
-        let mut writer = writer.expect("a vector takes any bytes");
-        for library in server.libraries.all() {
-            writer.library(&library.source).expect("a vector takes any bytes");
-        }
-        for index in &indexes {
-            writer.index(index).expect("a vector takes any bytes");
-        }
-        Self {
-            is_own_copy: options.wants_own_copy,
-            writer: Some(writer),
-            mark,
-            unlisted: Some(ScanRange::ALL),
-            listed: Vec::new(),
-            reads_max: READ_KEYS_MIN,
-            found: Vec::new(),
-            unfinished: None,
-        }
+    /// What Redis sends while it prepares a file. Clients skip it, and sending it shows whether they are still there.
+    pub const KEEP_ALIVE: &[u8] = b"\n";
+
+    /// The reply to a client with these options. Nothing happens until its first piece is asked for.
+    #[must_use]
+    pub fn new(server: Arc<Server>, options: SyncOptions) -> Self {
+        Self { server, options, requested_at: Instant::now(), state: State::Waiting }
     }
 
-    /// The next piece, if there is one.
+    /// The next piece, if there is one. After a failed attempt at a snapshot, it is [`Self::KEEP_ALIVE`].
     ///
     /// # Errors
-    /// Too few replicas of a key reply, or a value cannot be loaded or encoded.
-    pub fn next<'a>(
-        &'a mut self,
-        coordinator: &'a ConsistentHashingKvStore,
-    ) -> BoxedFuture<'a, io::Result<Option<Vec<u8>>>> {
+    /// No snapshot can begin, the nodes have lost it, or a value cannot be read. The file then lacks its end.
+    pub fn next_piece(&mut self) -> BoxedFuture<'_, io::Result<Option<Vec<u8>>>> {
         Box::pin(async move {
-            let Some(mut writer) = self.writer.take() else { return Ok(None) };
-            if self.unfinished.is_none() && self.found.is_empty() && !self.read_next(coordinator).await? {
-                return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
-            }
-            let now = coordinator.replica.wall.now();
-            while writer.sink_mut().len() < PIECE_BYTES {
-                if let Some((value, encoder)) = &mut self.unfinished {
-                    if writer.write_piece(encoder, value.as_ref())? {
-                        self.unfinished = None;
-                    }
-                    continue;
+            let mut file = match std::mem::replace(&mut self.state, State::Ended) {
+                State::Ended => return Ok(None),
+                State::Writing(file) => file,
+                State::Waiting => {
+                    let Some(file) = self.try_to_begin().await? else {
+                        self.state = State::Waiting;
+                        return Ok(Some(Self::KEEP_ALIVE.to_vec()));
+                    };
+                    Box::new(file)
                 }
-                let Some((key, expires_at, value)) = self.found.pop() else { break };
-                let is_quick = value.as_ref().byte_len() < SLOW_BYTES;
-                let begin = move || {
-                    let Some(value) = value.without_expired_fields(now) else { return Ok((writer, None)) };
-                    let database = Database::of(&key).number().into();
-                    let encoder = writer.begin_entry(database, name_of(&key), expires_at, value.as_ref())?;
-                    io::Result::Ok((writer, Some((value, encoder))))
+            };
+            let mut has_more = true;
+            while has_more && file.writer.sink_mut().len() < PIECE_BYTES {
+                has_more = match &mut file.keys {
+                    Keys::Cluster(keys) => keys.write_next(&mut file.writer).await?,
+                    Keys::OwnCopy(keys) => keys.write_next(&self.server.replica, &mut file.writer).await?,
                 };
-                (writer, self.unfinished) = if is_quick { begin() } else { spawn_blocking(begin).await? }?;
             }
-            Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
+            if !has_more {
+                return Ok(Some([&file.writer.finish()?, file.mark.as_bytes()].concat()));
+            }
+            let piece = std::mem::take(file.writer.sink_mut());
+            self.state = State::Writing(file);
+            Ok(Some(piece))
         })
     }
 
-    /// Reads some more keys. Returns false if none is left.
-    async fn read_next(&mut self, coordinator: &ConsistentHashingKvStore) -> io::Result<bool> {
-        while self.listed.is_empty() {
-            let Some(range) = self.unlisted else { return Ok(false) };
-            let next;
-            (self.listed, next) = if self.is_own_copy {
-                tokio::task::yield_now().await;
-                own_page(&coordinator.replica, range.from)
-            } else {
-                let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
-                (page.keys, page.next)
-            };
-            self.unlisted = next.map(|next| range.from(next));
-            self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
-            sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
-        }
-        let _loaded = self.load_next(coordinator).await?;
-        self.found = match self.is_own_copy {
-            true => self.read_own(&coordinator.replica),
-            false => self.read_some(coordinator).await.map_err(io::Error::other)?,
+    /// Makes one attempt to begin the file, up to its first key. `None` if it is time for another attempt.
+    async fn try_to_begin(&self) -> io::Result<Option<File>> {
+        let server = &self.server;
+        let keys = match self.open_keys().await {
+            Ok(keys) => keys,
+            Err(error) => {
+                error.wait_for_retry(self.requested_at).await.map_err(io::Error::other)?;
+                return Ok(None);
+            }
         };
-        self.found.reverse();
-        let bytes: usize = self.found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
-        self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
-        Ok(true)
-    }
-
-    /// Loads the cold values of the next piece.
-    async fn load_next(&self, coordinator: &ConsistentHashingKvStore) -> io::Result<Loaded> {
-        let (replica, memory) = (&coordinator.replica, &coordinator.node.memory);
-        let (mut values, now) = (Unloaded::default(), replica.wall.now());
-        for (key, _) in self.listed.iter().rev().take_while(|_| replica.store.cold().has_any()) {
-            values.add(&replica.store, Slot::of_key(key), key, now);
-            if values.bytes() >= PIECE_BYTES {
-                break;
-            }
-        }
-        if values.try_load(memory) {
-            return Ok(Loaded::default());
-        }
-        values.load(memory, Owner::Unknown).await.ok_or_else(|| io::Error::other(NO_ROOM))
-    }
-
-    /// Reads some of the listed keys as this node has them, also if their writes may still be reverted.
-    fn read_own(&mut self, replica: &Replica) -> Vec<Found> {
-        let (mut found, mut bytes, now) = (Vec::new(), 0, replica.wall.now());
-        while bytes < PIECE_BYTES
-            && let Some((key, _)) = self.listed.pop()
+        let mark: String = std::iter::repeat_with(|| fastrand::digit(16)).take(MARK_BYTES).collect();
+        let mut writer = Writer::new(format!("$EOF:{mark}\r\n").into_bytes(), server.replica.wall.now())?;
+        let ((), indexes) = tokio::join!(replication::catch_up(server), server.indexes.export());
+        if let Keys::Cluster(keys) = &keys
+            && let Some(sources) = keys.libraries_of_moment()
         {
-            let record = replica.store.peek(Slot::of_key(&key), &key, now);
-            if let Some((expires_at, value)) = record.and_then(|record| Some((record.expires_at(), record.to_value()?)))
-            {
-                bytes += key.len() + value.as_ref().byte_len();
-                found.push((key, expires_at, value));
-            }
+            sources.iter().try_for_each(|source| writer.library(source))?;
+        } else {
+            server.libraries.all().iter().try_for_each(|library| writer.library(&library.source))?;
         }
-        found
+        indexes.iter().try_for_each(|index| writer.index(index))?;
+        Ok(Some(File { writer, mark, keys }))
     }
 
-    /// Reads some of the listed keys. The list has their newest versions among N - W + 1 replicas, so a key that this node
-    /// has in that version needs no further read of others.
-    async fn read_some(&mut self, coordinator: &ConsistentHashingKvStore) -> Result<Vec<Found>, QuorumError> {
-        let (mut found, mut elsewhere, mut bytes, now) = (Vec::new(), Vec::new(), 0, coordinator.replica.wall.now());
-        while bytes < PIECE_BYTES
-            && elsewhere.len() < self.reads_max
-            && let Some((key, version)) = self.listed.pop()
-        {
-            let own = coordinator.replica.store.read_decided(Slot::of_key(&key), &key, false, now, |lookup| {
-                let record = lookup.live().filter(|record| record.version() == version)?;
-                Some((record.expires_at(), record.to_value()?))
-            });
-            match own {
-                Ok(Some((expires_at, value))) => {
-                    bytes += key.len() + value.as_ref().byte_len();
-                    found.push((key, expires_at, value));
-                }
-                Ok(None) | Err(_) => elsewhere.push(key),
-            }
+    async fn open_keys(&self) -> Result<Keys, CaptureError> {
+        if self.options.wants_own_copy {
+            return Ok(Keys::OwnCopy(OwnCopy::new()));
         }
-        let records =
-            coordinator.read_whole(coordinator.quorum().after_updates(coordinator.quorum()), &elsewhere).await?;
-        for (key, record) in elsewhere.into_iter().zip(records) {
-            if let Some(ReadRecord { value: Some(ReadValue::Whole(value)), expires_at, .. }) = record {
-                found.push((key, expires_at, value));
-            }
-        }
-        Ok(found)
+        let keys = if self.options.wants_no_pause || is_on(Mutation::DownloadIsNoSnapshot) {
+            CapturedKeys::live(&self.server).await?
+        } else {
+            // `redis-cli` has no option for the pause, so its limit grows until it suits slow or distant nodes.
+            CapturedKeys::snapshot(&self.server, FIRST_PAUSE_MAX + self.requested_at.elapsed() / 4).await?
+        };
+        Ok(Keys::Cluster(Box::new(keys)))
     }
-}
-
-/// Keys that this node holds of one slot, and where the next page begins. What is left of slots that it has handed over may be outdated.
-fn own_page(replica: &Replica, from: ScanPosition) -> (Vec<(Bytes, Version)>, Option<ScanPosition>) {
-    let slot = from.slot();
-    let next_slot = Slot::new(slot.number() + 1).map(|next| ScanPosition::new(next, 0));
-    if !replica.topology.replicas(slot).contains(replica.number) {
-        return (Vec::new(), next_slot);
-    }
-    let page = replica.store.scan(slot, None, from.hash(), LISTED_KEYS, replica.wall.now());
-    let keys = page.keys.into_iter().filter(|entry| !entry.is_gone).map(|entry| (entry.key, entry.version));
-    (keys.collect(), if page.end < ScanPosition::HASHES { Some(ScanPosition::new(slot, page.end)) } else { next_slot })
 }

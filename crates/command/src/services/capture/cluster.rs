@@ -7,6 +7,7 @@ use ringkv_base::topology::Topology;
 use ringkv_base::version::Version;
 use ringkv_cluster::replica::{FanOut, Patience};
 use ringkv_peer::{PeerMessage, PeerReply, ServerRequest};
+use tokio::time::{Instant, sleep};
 
 use super::member::{CAPTURES_MAX, LEASE};
 use super::messages::{Answer, Request, Step};
@@ -14,10 +15,13 @@ use crate::server::Server;
 
 /// How long to wait before a node is asked again for a step that is under way.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long to wait after an obstacle, and for how long in all a request is repeated, if no tool does that.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
 /// Why a request of CAPTURE has failed. Only after `Lost` is it useless to repeat it.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum CaptureError {
+pub(crate) enum CaptureError {
     #[error("NOQUORUM too few replicas of some keys can be reached and are in sync")]
     NoQuorum,
     #[error("LOADING the cluster is a standby, or has only a part of a backup")]
@@ -33,6 +37,20 @@ pub(super) enum CaptureError {
         "NOCAPTURE too few nodes have kept track of the changes, after restarts, a change of members, a large flush, a long delay or a lack of memory"
     )]
     Lost,
+}
+
+impl CaptureError {
+    /// Waits until the request that first `began` at this time may be repeated.
+    ///
+    /// # Errors
+    /// This error, unless it is an obstacle, which passes soon. After [`RETRY_PERIOD`], also that.
+    pub(crate) async fn wait_for_retry(self, began: Instant) -> Result<(), Self> {
+        if !matches!(self, Self::Obstacle { .. }) || began.elapsed() >= RETRY_PERIOD {
+            return Err(self);
+        }
+        sleep(RETRY_INTERVAL).await;
+        Ok(())
+    }
 }
 
 /// The answers of the nodes that have given one.

@@ -34,6 +34,15 @@ pub(super) enum Payload {
     Relayed(RelayedValue),
 }
 
+impl Payload {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Whole(bytes) => bytes.len(),
+            Self::Relayed(value) => value.len,
+        }
+    }
+}
+
 /// Some keys from a position on, and the position of the next ones.
 pub(super) async fn page(
     cluster: Cluster<'_>,
