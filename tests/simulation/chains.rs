@@ -13,6 +13,7 @@ use ringkv::record::Record;
 use ringkv::value::Value;
 use ringkv::version::Version;
 
+use crate::downloads;
 use crate::support::cluster::{Setup, TestCluster};
 
 pub(crate) const BEGIN: &str = "CAPTURE CHAIN";
@@ -126,6 +127,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::UnstableKeyIsForgotten => Some(a_write_that_vanishes_with_its_only_node_leaves_the_backup),
         Mutation::SilentNodeCounts => Some(a_node_that_has_missed_a_read_does_not_vouch_for_a_moment),
         Mutation::ReturnedNodeCounts => Some(a_node_that_has_lost_its_notes_does_not_vouch_for_a_moment),
+        Mutation::DownloadIsNoSnapshot => Some(downloads::a_download_has_the_keys_of_one_moment),
         _ => None,
     }
 }

@@ -24,6 +24,7 @@ mod combinations;
 mod declining_scenarios;
 mod disk_scenarios;
 mod distant_nodes;
+mod downloads;
 mod exclusion_scenarios;
 mod exec_scenarios;
 mod fault_injector;
@@ -67,6 +68,7 @@ mod theme;
 mod tombstone_scenarios;
 mod unsynced_transactions;
 mod update_scenarios;
+mod uploads;
 mod waits;
 mod watch_scenarios;
 
