@@ -32,6 +32,7 @@ mod reads;
 mod references;
 mod releases;
 mod removal_events;
+mod renames;
 mod restarts;
 mod rolling_restarts;
 mod scans;

@@ -206,10 +206,10 @@ pub enum CommandError {
     /// COPY of a key to itself.
     #[error("ERR source and destination objects are the same")]
     SameObject,
-    /// RENAME in several steps, of a key that changed between the steps in every attempt. What the destination held is
-    /// gone. The text is our own, because Redis needs only one step.
-    #[error("TRYAGAIN the key kept changing while it was moved; it keeps its name, and the new one holds nothing")]
-    SourceKeptChanging,
+    /// A RENAME that no transaction could carry out has copied the value, and another client has written the source
+    /// meanwhile. The text is our own, because Redis needs only one step.
+    #[error("TRYAGAIN the key has changed while it was copied to its new name, so its old name was not deleted")]
+    SourceHasChanged,
     /// RESTORE of a key that exists.
     #[error("BUSYKEY Target key name already exists.")]
     BusyKey,

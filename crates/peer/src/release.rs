@@ -28,6 +28,8 @@
 //!
 //! * `RSUMS` without `KEYED`, for the flush markers of the reply (`peer/messages/request.rs`).
 //! * Ids of captures that begin with `untagged-` (`command/services/capture/naming.rs`).
+//! * `RHOLD`, `RPLACE`, `RTAKE` and `RSETTLE`, the steps of a RENAME (`command/data/key/rename/previous_release.rs`).
+//! * [`Reason::TooLarge`](crate::Reason::TooLarge) in the result of an update (`peer/messages/update_result.rs`).
 //!
 //! # How a release extends the protocol between nodes
 //!

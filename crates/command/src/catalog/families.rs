@@ -49,7 +49,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         admin::persistence::specs::COMMANDS,
         blocking::specs::COMMANDS,
         key::specs::MOVE,
-        key::specs::STEPS,
+        key::rename::previous_release::STEPS,
+        key::specs::HASH_TAGS,
         notifications::specs::COMMANDS,
         internal::specs::COMMANDS,
     ];

@@ -57,7 +57,8 @@ pub enum Reason {
     InUseAt(NodeNumber),
     /// Other writes were in its way all the time. Another proposer would meet the same ones.
     Contended,
-    /// Its keys have different replicas, and their values are too large for that.
+    /// Its keys have different replicas, and their values are too large for that. Only nodes of 0.6.0 say so, and it
+    /// counts as [`Self::Refused`].
     TooLarge,
     /// It is a series whose members may succeed in smaller ones.
     TooMuchAtOnce,

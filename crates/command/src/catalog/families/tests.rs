@@ -17,6 +17,7 @@ const HANDLERS: &[&str] = &[
     "data/key/expiry.rs",
     "data/key/qualify.rs",
     "data/key/read_query.rs",
+    "data/key/rename/previous_release.rs",
     "integer.rs",
     "request/work.rs",
 ];

@@ -1,7 +1,5 @@
 //! The specifications of the commands on keys.
 
-mod steps;
-
 use crate::catalog::common::{
     INTERNAL, LOADING_STALE, NONDETERMINISTIC, PER_KEY, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST,
 };
@@ -13,8 +11,6 @@ use crate::data::string::updates::set;
 
 use super::read_query::{self, ReadQuery, TimeUnit};
 use super::updates::{expire, keys, moves, restore};
-
-pub(crate) use steps::STEPS;
 
 const KEY: &[Argument] = &[Argument::key()];
 const KEYS: &[Argument] = &[Argument::key().multiple()];
@@ -372,3 +368,17 @@ const fn flush(id: CommandId, name: &'static str, summary: &'static str) -> Comm
         .arguments(FLUSH_MODE)
         .events(Events::None)
 }
+
+/// The command by which nodes move keys when the rules for hash tags change.
+pub(crate) const HASH_TAGS: &[CommandSpec] = &[CommandSpec::new(
+    CommandId::RCopyTag,
+    "rcopytag",
+    -3,
+    "Copies values to the keys that new rules for hash tags give their names.",
+)
+.documented(Group::Internal, "0.6.0", "O(N), N being the number of keys")
+.flags(INTERNAL.union(Flags::WRITE))
+.keys(KeySpec::every(1, &["RW", "update"]))
+.arguments(&[Argument::key().multiple()])
+.handler(moves::copy_to_tag)
+.events(Events::None)];

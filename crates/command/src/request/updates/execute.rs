@@ -16,7 +16,6 @@ use crate::admin::audit;
 use crate::admin::client::own_writes::OwnWrites;
 use crate::admin::client::registry::Client;
 use crate::admin::metrics::ScriptTrace;
-use crate::data::key::rename::in_steps;
 use crate::request::batch::conditions::PipelineOrder;
 use crate::server::Server;
 use crate::services::blocking::yielding::run_yielding;
@@ -185,7 +184,7 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
         }
         return vec![UpdateResult::unchanged(reply)];
     }
-    let results = if are_independent(&updates) && updates.first().and_then(in_steps::move_of).is_none() {
+    let results = if are_independent(&updates) {
         engine.update(updates).await
     } else {
         Box::pin(run_chains(engine, updates, PipelineOrder::ByKey, false)).await
@@ -226,17 +225,11 @@ async fn run_chains(
                 Box::pin(coordinator.wait_for_updates(written)).await;
             }
         }
-        let moves: Vec<_> = pieces.iter().map(in_steps::move_of).collect();
-        let mut results = match <[Update; 1]>::try_from(pieces) {
+        let results = match <[Update; 1]>::try_from(pieces) {
             Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
             Err(none) if none.is_empty() => return chains.into_results(),
             Err(pieces) => engine.update(pieces).await,
         };
-        for (result, task) in results.iter_mut().zip(moves) {
-            if let (UpdateResult::NotDone { reason: Reason::TooLarge, .. }, Some(task)) = (&result, task) {
-                *result = Box::pin(in_steps::run(engine, task)).await;
-            }
-        }
         reply_bytes += results.iter().map(|result| result.bytes().len()).sum::<usize>();
         chains.complete(results);
         // Another proposer forgets each reply that it has sent, so only this node sees them pile up.

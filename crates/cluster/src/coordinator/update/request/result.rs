@@ -31,11 +31,7 @@ pub(in crate::coordinator::update) fn failed(error: &QuorumError, reason: Reason
 
 /// The result of an update whose keys cannot be updated at once. Those of each member of a series may.
 pub(in crate::coordinator::update) fn refused(error: &TransactionError, action: &Action) -> UpdateResult {
-    let reason = match (action, error) {
-        (Action::Series(_), _) => Reason::TooMuchAtOnce,
-        (_, TransactionError::TooLarge(_)) => Reason::TooLarge,
-        _ => Reason::Refused,
-    };
+    let reason = if matches!(action, Action::Series(_)) { Reason::TooMuchAtOnce } else { Reason::Refused };
     UpdateResult::NotDone { reason, message: error.to_string().into() }
 }
 

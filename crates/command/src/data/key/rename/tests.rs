@@ -138,15 +138,3 @@ fn keys_are_moved_in_one_update_where_the_same_nodes_keep_both() {
     let replicated = TestBench::three_nodes();
     assert!(replicated.server.coordinator.have_same_replicas(["a", "b"].map(|key| Slot::of_key(key.as_bytes()))));
 }
-
-#[test]
-fn the_steps_are_hidden_from_clients() {
-    let mut bench = TestBench::single_node();
-    for (step, name) in
-        [("RHOLD k", "rhold"), ("RPLACE k v - -", "rplace"), ("RTAKE k v -", "rtake"), ("RSETTLE k 5", "rsettle")]
-    {
-        let reply = bench.ask(step);
-        assert!(reply.starts_with(&format!("-NOPERM the '{name}' command is for nodes")), "{reply}");
-        assert_eq!(bench.ask(&format!("COMMAND INFO {name}")), "*1\r\n$-1\r\n");
-    }
-}
