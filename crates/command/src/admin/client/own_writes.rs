@@ -13,7 +13,7 @@ use ringkv_base::value::ValueRef;
 use ringkv_base::value::fingerprint::fingerprint;
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::{
-    Action, Keys, LocalResult, Operation, OperationKind, Outcome, Traits, Transaction, Update,
+    Action, LocalResult, Operation, OperationKind, Outcome, Traits, Transaction, Update,
 };
 use ringkv_peer::UpdateResult;
 
@@ -46,8 +46,6 @@ pub(crate) struct Report {
     wanted: Accesses,
     /// Whether the client has sent a transaction, and so expects an array.
     is_array: bool,
-    /// The keys of a single command. If that turns out too large for a transaction, it goes on in steps without a report.
-    keys: Keys,
 }
 
 impl OwnWrites {
@@ -108,15 +106,11 @@ impl OwnWrites {
     /// Adds the request for a report to an update, if one is wanted and the update can be a transaction.
     pub(crate) fn ask(&mut self, update: &mut Update) -> Option<Report> {
         let (wanted, is_array) = (self.wanted?, matches!(update.action, Action::Transaction(_)));
-        let (mut transaction, mut keys) = (Transaction::default(), Keys::new());
+        let mut transaction = Transaction::default();
         match &update.action {
             Action::Transaction(given) => transaction.clone_from(given),
             Action::Script(call) => transaction.push_script((**call).clone()),
-            Action::Command(words) if update.has_one_key() || !update.traits.contains(Traits::DIVISIBLE) => {
-                transaction.push_command(words.iter().cloned());
-                keys.clone_from(&update.keys);
-                update.traits |= Traits::SINGLE_COMMAND;
-            }
+            Action::Command(words) => transaction.push_command(words.iter().cloned()),
             _ => {
                 self.unreported.extend_from_slice(&update.keys);
                 return None;
@@ -126,7 +120,7 @@ impl OwnWrites {
         transaction.push_command(report.iter().copied().map(Bytes::from_static));
         update.action = Action::Transaction(Arc::new(transaction));
         update.traits -= Traits::IN_PLACE;
-        Some(Report { wanted, is_array, keys })
+        Some(Report { wanted, is_array })
     }
 
     /// Removes the report from the result of a command that runs on its own. If it is done, its keys are no longer in doubt.
@@ -139,16 +133,15 @@ impl OwnWrites {
     }
 
     fn take_report(&mut self, report: Option<Report>, result: &mut UpdateResult) {
-        if let (Some(report), UpdateResult::Done { reply, .. }) = (report, result) {
-            match self.split(&report, reply) {
-                Some(rest) => *reply = rest,
-                None => self.unreported.extend(report.keys),
-            }
+        if let (Some(report), UpdateResult::Done { reply, .. }) = (report, result)
+            && let Some(rest) = self.split(&report, reply)
+        {
+            *reply = rest;
         }
     }
 
     /// Keeps the uses of a reply, and returns the client's part; `None` if it has no report, as an error or nil.
-    fn split(&mut self, &Report { wanted, is_array, .. }: &Report, whole: &Bytes) -> Option<Bytes> {
+    fn split(&mut self, &Report { wanted, is_array }: &Report, whole: &Bytes) -> Option<Bytes> {
         let mut elements = split_array(whole)?;
         let Some(uses) = elements.pop().and_then(bulk_content).and_then(KeyUse::decode_all) else {
             return Some(reply::encoded_error(&"INDETERMINATE another node has sent a malformed report"));
