@@ -7,7 +7,6 @@
 //! | builds on an open plain write that too few have shown | see that a quorum has not gone past it, for what it has instead may have ended before that write began |
 //! | relies on an open plain write, and leaves the key as it is | mark that write |
 //! | is a large transaction | put the entries of its parts on a quorum |
-//! | writes several keys, but is no transaction | have a quorum forget all up to its ballot |
 
 use std::collections::BTreeMap;
 
@@ -37,9 +36,7 @@ pub(in crate::coordinator) struct Review {
     pub(crate) marks: Vec<OpenWrite>,
     /// The entries of its parts, if it is a large transaction.
     pub(crate) entries: Vec<Bytes>,
-    /// Whether it leaves no entry at all.
-    pub(crate) is_unrecorded: bool,
-    /// The slots of its keys, in either of these cases.
+    /// The slots of the keys in its [`Self::entries`].
     pub(crate) slots: Vec<Slot>,
 }
 
@@ -87,7 +84,7 @@ impl Review {
         for keys in self.keys.chunks(self.keys_at_once) {
             self.collect(coordinator, keys, &mut answers).await?;
         }
-        let Answers { entries, mut forgotten } = answers;
+        let Answers { entries, forgotten } = answers;
         let positions = positions_of(&self.keys);
         let is_rare = |(bytes, nodes): &(&Bytes, &Nodes)| {
             let keys = Entry::decode(bytes).into_iter().filter(|entry| !entry.is_mark).flat_map(|entry| entry.keys);
@@ -96,9 +93,6 @@ impl Review {
         };
         let rare: Vec<Bytes> = entries.iter().filter(is_rare).map(|(bytes, _)| bytes.clone()).collect();
         let mut slots = self.slots;
-        if self.is_unrecorded {
-            forgotten = self.ballot.hlc();
-        }
         if !is_on(Mutation::RareEntryIsNotSpread) {
             let is_concerned = |key: &&ReviewedKey| !rare.is_empty() || key.since.hlc() <= forgotten;
             slots.extend(self.keys.iter().filter(is_concerned).map(|key| key.slot));

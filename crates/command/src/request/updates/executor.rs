@@ -68,7 +68,7 @@ impl Executor for Commands {
         if spec.handler.is_none() && spec.read.is_none() || keys.is_empty() {
             return Err(CommandError::unknown_command(&words[0], []).to_string());
         }
-        let traits = traits_of(spec, words, &keys);
+        let traits = traits_of(spec, words);
         Ok((keys, traits))
     }
 
@@ -160,18 +160,14 @@ fn overwrites_blindly(spec: &CommandSpec, words: &[Bytes]) -> bool {
     }
 }
 
-/// The traits of a command with these words and keys.
+/// The traits of a command with these words.
 #[inline]
-pub(super) fn traits_of(spec: &CommandSpec, words: &[Bytes], keys: &[Bytes]) -> Traits {
+pub(super) fn traits_of(spec: &CommandSpec, words: &[Bytes]) -> Traits {
     let mut traits = Traits::empty();
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);
     traits.set(Traits::IN_PLACE, spec.in_place);
     traits.set(Traits::PUSH, spec.pushes());
     traits.set(Traits::IGNORES_VALUES, spec.ignores_values() || overwrites_blindly(spec, words));
-    // Within one slot, these commands take more keys than a transaction can have.
-    if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
-        traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
-    }
     traits
 }
 

@@ -32,7 +32,7 @@ impl Context<'_> {
         let request = self.request;
         let keys: Keys = positions.iter().map(|&position| request.bytes(position)).collect();
         let words: Vec<_> = (0..request.len()).map(|index| request.bytes(index)).collect();
-        let traits = traits_of(spec, &words, &keys);
+        let traits = traits_of(spec, &words);
         Update { slot, keys, action: Action::Command(words), traits, protocol: self.state.protocol }
     }
 

@@ -272,9 +272,7 @@ impl UpdateEngine {
         }
         if is_alone {
             self.apply_local(&mut group.updates, false);
-        } else if let Err(error) = ClusterView::of(&self.replica).check_key_count(group.keys.len())
-            && !group.updates.iter().all(|update| update.command.traits.contains(Traits::DIVISIBLE))
-        {
+        } else if let Err(error) = ClusterView::of(&self.replica).check_key_count(group.keys.len()) {
             group.updates.drain(..).for_each(|update| self.refuse(update, &error));
         }
         if group.updates.is_empty() {

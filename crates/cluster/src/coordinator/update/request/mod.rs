@@ -73,22 +73,18 @@ bitflags! {
         /// Its coordinator is its proposer, unless its keys are assigned. Then it depends on no single other node,
         /// like a plain write. Not for keys that many clients update at the same time.
         const PROPOSE_LOCALLY = 1 << 2;
-        /// Its keys share a slot, and may be written one by one if they are too many or too large for a transaction.
-        const DIVISIBLE = 1 << 3;
         /// It may change the trees of its only key where they are.
-        const IN_PLACE = 1 << 4;
+        const IN_PLACE = 1 << 3;
         /// It may add elements that another client takes. Only its client's node knows this.
-        const PUSH = 1 << 5;
+        const PUSH = 1 << 4;
         /// The keys that it names are written even if they do not change, which supersedes a write of unknown outcome.
-        const REWRITE = 1 << 6;
+        const REWRITE = 1 << 5;
         /// It depends only on which of its keys exist, so its proposer needs no values.
-        const IGNORES_VALUES = 1 << 7;
-        /// It is a single command, although it travels as a transaction. Only its client's node knows this.
-        const SINGLE_COMMAND = 1 << 8;
+        const IGNORES_VALUES = 1 << 6;
         /// Its client has to wait if it finds nothing. Then no later member of its series is carried out.
-        const BLOCKS = 1 << 9;
+        const BLOCKS = 1 << 7;
         /// It reads keys of different replicas, and has a cheaper way than an update unless it is a member of a series.
-        const DIVIDED = 1 << 10;
+        const DIVIDED = 1 << 8;
     }
 }
 

@@ -264,12 +264,9 @@ impl Round<'_> {
                             StepEnd::Reviewed(place, review.ballot, review.run(coordinator).await)
                         }));
                     }
-                    Next::WriteEach(writes) => {
-                        for (key, write) in writes {
-                            let requesters = proposal.requesters();
-                            keys.push((place, Some(key)));
-                            states.push(OperationState::accept(coordinator, vec![write], false, &requesters));
-                        }
+                    Next::WriteSingleKey(write) => {
+                        keys.push((place, Some(0)));
+                        states.push(OperationState::accept(coordinator, vec![*write], false, &proposal.requesters()));
                     }
                     Next::WriteInSteps(writes) => {
                         self.engine.replica.activity.note_distributed(proposal.key_names(), proposal.updates().len());

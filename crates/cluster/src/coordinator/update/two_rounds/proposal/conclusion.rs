@@ -10,7 +10,7 @@ use ringkv_peer::{Reason, UpdateResult};
 
 use super::cached::cache_writes;
 use super::contention::{self, Event, Role, Situation, Step};
-use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, ProposalKey, Purpose, StepContext};
+use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, Purpose, StepContext};
 use crate::coordinator::QuorumError;
 use crate::coordinator::cluster::publish::are_large;
 use crate::coordinator::ledger::publications::Publication;
@@ -217,12 +217,6 @@ impl Proposal {
     fn failure(&self, step: Step, context: &StepContext<'_>) -> Option<(QuorumError, Reason)> {
         let needed = context.cluster.topology.quorum.write;
         let reverted = |reason: &str| QuorumError::Reverted { acks: 0, needed, reason: Some(reason.to_owned()) };
-        let is_written = |key: &ProposalKey| key.is_changed && matches!(key.state, KeyState::Done);
-        if self.transaction().is_none() && self.keys.iter().any(is_written) {
-            // Keys of one slot have the same replicas, so a node must have failed between two writes.
-            let reason = Some("some of the command's keys were written".to_owned());
-            return Some((QuorumError::Indeterminate { acks: 0, needed, reason }, Reason::Contended));
-        }
         for key in &self.keys {
             if let KeyState::Failed(error) = &key.state {
                 return Some((QuorumError::clone(error), Reason::Unavailable));

@@ -13,9 +13,6 @@ use crate::coordinator::update::transaction::TransactionKeys;
 pub(super) enum Purpose {
     /// It carries out updates.
     Update,
-    /// It carries out updates whose changes have turned out too large for a commit record, and whose commands allow that
-    /// the keys are written one by one.
-    UpdateKeyByKey,
     /// It settles transactions that their proposers have left.
     Settle(Box<Settlement>),
 }
@@ -32,8 +29,8 @@ pub(super) struct Settlement {
 
 /// How an attempt writes its keys. Each attempt chooses anew, since keys may have been added and members may have changed.
 pub(super) enum Kind {
-    /// Each key has its own ballot and its own write, and there is no intent. Nearly always there is only one key.
-    Separate,
+    /// There is only one key, which needs no intent.
+    SingleKey,
     /// A transaction whose keys have the same replicas, each of which accepts all writes or none.
     SameReplicas(Arc<TransactionKeys>),
     /// A transaction whose keys have different replicas, so that a commit record decides it.
@@ -73,7 +70,7 @@ impl Purpose {
     pub(super) fn take_pending_end(&mut self) -> Option<Effect> {
         match self {
             Self::Settle(settlement) => settlement.pending_end.take(),
-            Self::Update | Self::UpdateKeyByKey => None,
+            Self::Update => None,
         }
     }
 
@@ -81,7 +78,7 @@ impl Purpose {
     pub(super) fn left_out(&self) -> &[Bytes] {
         match self {
             Self::Settle(settlement) => &settlement.keys.left_out,
-            Self::Update | Self::UpdateKeyByKey => &[],
+            Self::Update => &[],
         }
     }
 }
@@ -96,7 +93,7 @@ impl Pace {
 impl Kind {
     pub(super) fn transaction(&self) -> Option<&Arc<TransactionKeys>> {
         match self {
-            Self::Separate => None,
+            Self::SingleKey => None,
             Self::SameReplicas(keys) | Self::Distributed(keys) | Self::Large(keys) => Some(keys),
         }
     }

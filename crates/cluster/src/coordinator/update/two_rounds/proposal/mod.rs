@@ -123,14 +123,14 @@ struct Computation {
 }
 
 /// The write of one key, with its position in the proposal.
-pub(in crate::coordinator::update) type SeparateWrite = (usize, KeyWrite);
+type PositionedWrite = (usize, KeyWrite);
 
 /// What the caller does after [`Proposal::advance`].
 pub(in crate::coordinator::update) enum Next {
     /// It reviews the ledgers.
     Review(Box<Review>),
-    /// It writes these keys, each by itself.
-    WriteEach(Vec<SeparateWrite>),
+    /// It writes the only key of the proposal.
+    WriteSingleKey(Box<KeyWrite>),
     /// It writes these keys all at once.
     WriteTogether(Vec<KeyWrite>),
     /// It writes these keys, commit records among them, in the steps of a distributed transaction. Those of a large one are
@@ -168,7 +168,7 @@ impl Proposal {
         };
         Self {
             purpose,
-            kind: Kind::Separate,
+            kind: Kind::SingleKey,
             phase: Phase::Idle,
             pace: if updates[0].company == Company::Slow { Pace::Slow { rereads: 0 } } else { Pace::Quick },
             keys: keys.into_iter().map(key).collect(),
@@ -194,9 +194,7 @@ impl Proposal {
             _ if self.keys.spilled() => {
                 (self.keys.into_vec().into_iter().map(|key| key.name).collect::<Vec<_>>().into(), self.updates)
             }
-            Purpose::Update | Purpose::UpdateKeyByKey => {
-                (self.keys.into_iter().map(|key| key.name).collect(), self.updates)
-            }
+            Purpose::Update => (self.keys.into_iter().map(|key| key.name).collect(), self.updates),
         }
     }
 
@@ -212,7 +210,7 @@ impl Proposal {
     pub(in crate::coordinator::update) fn remainders(&self) -> &[(Bytes, Bytes)] {
         match &self.purpose {
             Purpose::Settle(settlement) => &settlement.remainders,
-            Purpose::Update | Purpose::UpdateKeyByKey => &[],
+            Purpose::Update => &[],
         }
     }
 

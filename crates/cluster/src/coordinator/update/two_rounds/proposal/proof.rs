@@ -27,7 +27,7 @@ const REPLY_BYTES_MAX: usize = (8 << 20) + STORED_BYTES_MAX;
 /// What the current attempt has found in the ledgers, and what it leaves there.
 #[derive(Default)]
 pub(super) struct Proof {
-    /// Whether the attempt leaves entries.
+    /// Whether the attempt leaves entries, as it does wherever replicas keep ledgers.
     pub(super) is_recorded: bool,
     /// How many keys go into one entry, if the attempt is a large transaction.
     part_keys: Option<usize>,
@@ -83,7 +83,7 @@ impl Proof {
         if !topology.quorum.keeps_ledgers() {
             return None;
         }
-        self.is_recorded = keys.len() == 1 || kind.transaction().is_some();
+        self.is_recorded = true;
         if let Kind::Large(_) = kind {
             let name_bytes = keys.iter().map(|key| key.name.len()).sum::<usize>() / keys.len();
             self.part_keys = Some(context.cluster.part_len(std::iter::repeat(name_bytes)));
@@ -91,8 +91,7 @@ impl Proof {
         }
         let needed = usize::from(topology.quorum.write);
         let since = verdict_since(updates, settles);
-        let mut review =
-            Review { keys_at_once: self.keys_at_once(), is_unrecorded: !self.is_recorded, ..Review::default() };
+        let mut review = Review { keys_at_once: self.keys_at_once(), ..Review::default() };
         let mut in_parts = Vec::new();
         for key in keys {
             let KeyState::Seen { prepared, .. } = &key.state else { continue };
@@ -107,9 +106,7 @@ impl Proof {
                 in_parts.push(key);
                 review.slots.push(slot);
             }
-            if !self.is_recorded {
-                review.slots.push(slot);
-            } else if since.is_some() || is_rare {
+            if since.is_some() || is_rare {
                 let replicas = topology.replicas(slot).as_slice().iter().zip(&prepared.replicas);
                 let few_holders =
                     is_rare.then(|| replicas.filter(|(_, shown)| shown.is_holder).map(|(node, _)| *node).collect());
@@ -154,7 +151,7 @@ impl Proof {
         updates: &[QueuedUpdate],
         settles: bool,
     ) {
-        let (Some(since), true) = (verdict_since(updates, settles), self.is_recorded) else { return };
+        let Some(since) = verdict_since(updates, settles) else { return };
         let entries: Vec<Entry<'_>> = found.entries.iter().filter_map(|bytes| Entry::decode(bytes)).collect();
         let history = History::new(keys.iter().map(|key| (&key.name[..], key.base())), &entries, found.forgotten);
         for doubt in doubts(updates) {

@@ -163,7 +163,7 @@ impl Proposal {
         }
         match &mut self.purpose {
             Purpose::Settle(settlement) => settlement.apply_commit_records(&mut self.keys) || self.end_attempt(),
-            Purpose::Update | Purpose::UpdateKeyByKey => self.fill_commit_record(context, needed),
+            Purpose::Update => self.fill_commit_record(context, needed),
         }
     }
 

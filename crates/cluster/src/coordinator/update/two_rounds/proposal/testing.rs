@@ -174,7 +174,7 @@ impl Player {
         let time = self.node.clock.tick(self.node.now.wall);
         self.ballot = Version::new(time, OWN, Incarnation::FIRST);
         let kind = match self.proposal.kind {
-            Kind::Separate => "no transaction",
+            Kind::SingleKey => "no transaction",
             Kind::SameReplicas(_) => "transaction",
             Kind::Distributed(_) => "distributed transaction",
             Kind::Large(_) => "large transaction",
@@ -253,17 +253,12 @@ impl Player {
 
     fn advance(&mut self) {
         match self.step(Proposal::advance) {
-            Next::WriteEach(writes) => {
-                for (position, write) in writes {
-                    self.send_writes("write", Some(position), &[write]);
-                }
-            }
+            Next::WriteSingleKey(write) => self.send_writes("write", Some(0), &[*write]),
             Next::Review(review) => {
                 let keys = review.keys.iter().map(|key| show_key(&key.name));
                 let marks = review.marks.iter().map(|write| format!("mark:{}", show_key(&write.key)));
-                let forgetting = review.is_unrecorded.then(|| "forget".to_owned());
                 let entries = review.entries.iter().map(|_| "entry".to_owned());
-                self.output.push_back(format!("review {}", join(keys.chain(marks).chain(forgetting).chain(entries))));
+                self.output.push_back(format!("review {}", join(keys.chain(marks).chain(entries))));
             }
             Next::WriteTogether(all) => self.send_writes("write together", None, &all),
             Next::WriteInSteps(all) => self.send_writes("write in steps", None, &all),

@@ -241,47 +241,6 @@ fn a_distributed_group_is_divided_if_one_key_has_no_quorum() {
 }
 
 #[test]
-fn the_commit_record_does_not_count_toward_the_limit_of_keys() {
-    let mut node = TestNode::one_of(4);
-    node.limits.keys_max = 2.into();
-    node.traits = Traits::DIVISIBLE;
-    node.play(
-        "
-        > incr a b
-          ballot 12: distributed transaction at nodes 0 1 2 3
-          prepare a b record
-        > a is 5@3, b refused for 20, record is absent
-          resolve 12
-          assign a b record
-          retry after a pause
-          ballot 21: distributed transaction at nodes 0 1 2 3
-          prepare a b record
-        ",
-    );
-}
-
-#[test]
-fn keys_that_are_written_one_by_one_are_not_tried_again_once_one_is_written() {
-    let mut node = TestNode::one_of(3);
-    node.limits.keys_max = 1.into();
-    node.traits = Traits::DIVISIBLE;
-    node.play(
-        "
-        > incr a b
-          ballot 11: no transaction
-          prepare a b
-        > a is 5@3, b is absent
-        review forget
-        > the review succeeds
-        write a=6
-          write b=1
-        > written, refused for 20
-          reply unknown
-        ",
-    );
-}
-
-#[test]
 fn settling_applies_a_commit_record_to_the_keys_that_are_older() {
     TestNode::one_of(4).play(
         "

@@ -16,21 +16,15 @@ use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::transaction::TransactionKeys;
 use crate::coordinator::update::transaction::commit_record;
 use crate::coordinator::update::two_rounds::prepare::{PrepareFlags, PreparedKey};
-use crate::coordinator::{Completion, QuorumError, Traits};
+use crate::coordinator::{Completion, QuorumError};
 
 impl Proposal {
     /// Chooses the kind of the next attempt, and adds or removes the key of its commit record to match.
     pub(super) fn choose_kind(&mut self, context: &StepContext<'_>) -> Kind {
         let cluster = &context.cluster;
-        let key_count = self.keys.len() - usize::from(self.own_record.is_some());
-
-        let is_divided = || {
-            matches!(self.purpose, Purpose::UpdateKeyByKey)
-                || cluster.check_key_count(key_count).is_err() && self.is_divisible()
-        };
-        if self.keys.len() == 1 || is_divided() {
+        if self.keys.len() == 1 {
             self.remove_own_record();
-            return Kind::Separate;
+            return Kind::SingleKey;
         }
         let is_large = match self.settles() {
             true => self.keys.iter().any(|key| is_large_record(&key.name)),
@@ -109,11 +103,6 @@ impl Proposal {
             participants.retain(|&mut node| node == context.cluster.own || confirms_parts(node));
         }
         participants
-    }
-
-    /// Whether its keys may be written one by one if they cannot be a transaction.
-    pub(super) fn is_divisible(&self) -> bool {
-        self.updates.iter().all(|update| update.command.traits.contains(Traits::DIVISIBLE))
     }
 
     /// Whether the current attempt is a large transaction.

@@ -1,4 +1,4 @@
-//! Which keys an attempt writes, and how: each by itself, together, or through a commit record (`recording.rs`).
+//! Which keys an attempt writes, and how: one alone, several together, or through a commit record (`recording.rs`).
 
 use std::sync::atomic::Ordering;
 
@@ -11,11 +11,11 @@ use ringkv_peer::{Format, Payload};
 use ringkv_store::{Body, is_commit_record};
 
 use super::key::{KeyResult, KeyState, ProposalKey, Rewrite};
-use super::kind::{Kind, Phase, Purpose};
+use super::kind::{Kind, Phase};
 use super::proof::receipts;
 use super::recording::{base_bytes, recorded_delta};
 use super::references;
-use super::{Effect, Next, Proposal, SeparateWrite, StepContext};
+use super::{Effect, Next, PositionedWrite, Proposal, StepContext};
 use crate::coordinator::TransactionError;
 use crate::coordinator::update::request::result::refused;
 use crate::coordinator::update::transaction::commit_record::{RecordedWrite, WRITE_OVERHEAD_BYTES};
@@ -106,11 +106,7 @@ impl Proposal {
         });
         let bytes = sizes.sum::<usize>() + deltas.len() * WRITE_OVERHEAD_BYTES;
         let bytes_max = context.cluster.limits.bytes_max.load(Ordering::Relaxed);
-        if bytes > bytes_max && self.is_divisible() {
-            self.purpose = Purpose::UpdateKeyByKey;
-            self.repeat_slowly(context.now.instant);
-            return false;
-        } else if bytes > bytes_max {
+        if bytes > bytes_max {
             let error = match context.cluster.have_same_replicas(self.keys.iter().map(|key| key.slot)) {
                 true => TransactionError::TooLargeForItsKeys(bytes_max >> 20),
                 false => TransactionError::TooLarge(bytes_max >> 20),
@@ -154,7 +150,7 @@ impl Proposal {
     /// The writes of changed keys, and of records that too few replicas have to be relied on, except those that are left to
     /// [`Self::next_writes`]. The other keys are done.
     /// `None`: the attempt has ended, perhaps because no key needs a write.
-    pub(super) fn make_writes(&mut self, context: &StepContext<'_>, needed: usize) -> Option<Vec<SeparateWrite>> {
+    pub(super) fn make_writes(&mut self, context: &StepContext<'_>, needed: usize) -> Option<Vec<PositionedWrite>> {
         let may_block = self.is_slow();
         let settles = self.settles();
         let mut ballot = Version::default();
@@ -173,7 +169,7 @@ impl Proposal {
                 continue;
             }
             key.result = KeyResult::Written;
-            if let Kind::Separate = self.kind {
+            if let Kind::SingleKey = self.kind {
                 key.extras.get_or_insert_default().ballot = ballot;
             }
             // The entry of the commit record has the keys with receipts.
@@ -200,7 +196,7 @@ impl Proposal {
     }
 
     /// Says how these writes are sent, and awaits their results.
-    pub(super) fn begin_writes(&mut self, mut writes: Vec<SeparateWrite>) -> Next {
+    pub(super) fn begin_writes(&mut self, mut writes: Vec<PositionedWrite>) -> Next {
         // The write of a commit record decides the transaction, so it carries the entry.
         if let Some(record) = writes.iter().position(|(_, write)| is_commit_record(&write.key)) {
             writes[..=record].rotate_right(1);
@@ -212,11 +208,11 @@ impl Proposal {
         let receipts =
             computed.into_iter().flat_map(|computed| receipts(&self.updates, computed)).map(|(_, receipt)| receipt);
         writes[0].1.entry = self.proof.entry(ballot, written.chain(read), receipts);
-        if self.kind.ballot().is_none() {
-            self.awaited = writes.len();
-            return Next::WriteEach(writes);
-        }
         self.awaited = 1;
+        if self.transaction().is_none() {
+            debug_assert_eq!(self.keys.len(), 1, "several keys are written only by a transaction");
+            return Next::WriteSingleKey(Box::new(writes.remove(0).1));
+        }
         let writes: Vec<_> = writes.into_iter().map(|(_, write)| write).collect();
         match self.kind.uses_commit_record() && self.settles() || is_commit_record(&writes[0].key) {
             true => Next::WriteInSteps(writes),
