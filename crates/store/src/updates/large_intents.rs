@@ -9,12 +9,14 @@
 //! * A node that has learned these keys from an attempt to settle keeps them if the attempt fails. The next one may have to settle
 //!   further transactions with it, and needs a node that knows the keys of them all.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ringkv_base::database;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
+use ringkv_base::value::ValueRef;
 use ringkv_base::version::Version;
 
 use super::intent_keys::IntentKeys;
@@ -185,6 +187,21 @@ impl LargeIntents<'_> {
     /// How many keys all transactions have, whether they are large or not.
     pub fn total_keys(self) -> usize {
         self.0.intents.key_count.load(Ordering::Relaxed)
+    }
+
+    /// The size of the commit records of large transactions that this store has in memory. No slot may be locked.
+    pub fn record_bytes(self, now: UnixMs) -> usize {
+        if !self.any() {
+            return 0;
+        }
+        let lists = self.0.intents.lists.lock();
+        let names = lists.by_ballot.values().filter_map(|intent| intent.large.as_ref()).flat_map(|large| &large.names);
+        // An attempt to settle has the record of the transaction that it settles, too.
+        let names: BTreeSet<Bytes> = names.filter(|name| is_large_record(name)).cloned().collect();
+        drop(lists);
+        let records = names.iter().filter_map(|name| self.0.peek(Slot::of_key(name), name, now));
+        let in_memory = records.filter(|record| record.unloaded().is_none());
+        in_memory.filter_map(|record| record.value().map(ValueRef::byte_len)).sum()
     }
 
     /// Notes that the proposer of a large transaction is still at work.
