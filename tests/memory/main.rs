@@ -14,6 +14,7 @@ mod examples;
 mod full_cache;
 mod growth;
 mod indexes;
+mod long_writes;
 mod pipelines;
 #[path = "../support/mod.rs"]
 mod support;

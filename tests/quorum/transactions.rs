@@ -83,33 +83,42 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
+async fn a_write_that_changes_more_than_a_large_transaction_may_is_refused_without_an_effect() {
     let cluster = three().with(|config| config.request_timeout_ms = 40).start().await;
-    for node in cluster.indices() {
-        cluster.node(node).replica().limits.keys_max.store(1600, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(cluster.call(0, "CONFIG SET transaction-bytes-max 8mb").await, ClientReply::value("+OK"));
+    let value = "v".repeat(9000);
+    for command in ["MSET", "MSETNX"] {
+        for prefix in ["apart", "{t}"] {
+            let pairs: Vec<String> = (0..1001).map(|key| format!("{prefix}{key} {value}")).collect();
+            let refusal = format!("{:?}", cluster.call(0, &format!("{command} {}", pairs.join(" "))).await);
+            assert!(refusal.contains("may change 8 MiB at most"), "{command} {prefix}: {refusal}");
+            assert_eq!(cluster.call(1, "DBSIZE").await, ClientReply::value(":0"), "{command} {prefix}");
+        }
     }
-    let pairs: Vec<String> = (0..1601).map(|key| format!("{{t}}{key} 7")).collect();
-    assert_eq!(cluster.call(0, &format!("MSETNX {}", pairs.join(" "))).await, ClientReply::value(":1"));
-    assert_eq!(cluster.call(1, "INCR {t}1600").await, ClientReply::value(":8"));
+    assert_eq!(cluster.call(1, "INCR apart0").await, ClientReply::value(":1"), "the keys are free");
 }
 
 #[tokio::test(start_paused = true)]
-async fn msetnx_may_change_more_than_a_large_transaction_only_in_one_slot() {
-    let cluster = three().with(|config| config.request_timeout_ms = 40).start().await;
-    assert_eq!(cluster.call(0, "CONFIG SET transaction-bytes-max 64mb").await, ClientReply::value("+OK"));
-    let value = "v".repeat(70_000);
-    let msetnx = |prefix: &str| {
-        let pairs: Vec<String> = (0..1001).map(|key| format!("{prefix}{key} {value}")).collect();
-        format!("MSETNX {}", pairs.join(" "))
-    };
-    let refusal = format!("{:?}", cluster.call(0, &msetnx("apart")).await);
-    assert!(refusal.contains("may change 64 MiB at most"), "{refusal}");
-    assert_eq!(cluster.call(1, "INCR apart0").await, ClientReply::value(":1"));
-
-    assert_eq!(cluster.call(0, &msetnx("{t}")).await, ClientReply::value(":1"));
-    for key in ["{t}0", "{t}1000"] {
-        assert_eq!(cluster.call(1, &format!("APPEND {key} v")).await, ClientReply::value(":70001"));
+async fn an_mset_needs_the_quorum_of_the_cluster_even_if_its_connection_has_chosen_less() {
+    let cluster = three().start().await;
+    for node in [1, 2] {
+        cluster.crash(node);
+        cluster.until_unlinked(node).await;
     }
+    let mut client = cluster.connect(0);
+    assert_eq!(client.last_reply(&["QUORUM WRITE 1", "MSET a 1"]).await, "+OK");
+    assert!(matches!(client.call("MSET a 2 b 2").await, ClientReply::NotWritten(_)));
+    assert_eq!(cluster.value_at(0, "a").as_deref(), Some("1"));
+    assert_eq!(cluster.value_at(0, "b"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_that_has_begun_a_change_writes_more_keys_than_fit_into_a_message() {
+    let cluster = Setup::new(1, (1, 1, 1)).with(|config| config.request_timeout_ms = 40).start().await;
+    cluster.node(0).replica().topology.require_permits();
+    let keys: Vec<String> = (0..5000).map(|key| key.to_string()).collect();
+    assert_eq!(cluster.call(0, &format!("MSET {} v", keys.join(" v "))).await, ClientReply::value("+OK"));
+    assert_eq!(cluster.call(0, &format!("DEL {}", keys.join(" "))).await, ClientReply::value(":5000"));
 }
 
 #[tokio::test(start_paused = true)]

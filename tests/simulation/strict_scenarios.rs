@@ -11,6 +11,8 @@ use crate::support::cluster::{ClientReply, Setup, TestCluster};
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     Some(match mutation {
         Mutation::WriteGoesKeyByKey | Mutation::DistributedWriteIsRead => a_write_of_several_keys_is_one_step,
+        Mutation::LongWriteIsDivided => a_write_of_too_many_keys_is_refused_without_an_effect,
+        Mutation::RenameGoesInSteps => a_renamed_value_never_has_two_names,
         Mutation::OperationsGoSideBySide | Mutation::UpdatesGoSideBySide => a_pipeline_takes_effect_in_its_order,
         Mutation::UnconfirmedReplicaIsRead => a_node_without_a_copy_shows_what_it_has_acknowledged,
         Mutation::VersionIsNotChecked => a_replica_reads_a_write_that_it_has_missed,
@@ -50,6 +52,44 @@ async fn assert_far_key_is_not_later(pipeline: &str, read_quorum: u16) {
 async fn a_write_of_several_keys_is_one_step() {
     for command in ["MSET $near 1 $far 1", "DEL $near $far", "UNLINK $far $near"] {
         assert_far_key_is_not_later(command, 2).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_of_too_many_keys_is_refused_without_an_effect() {
+    const KEYS_MAX: usize = 2000;
+    let cluster = majorities(3, 3).with(|config| config.request_timeout_ms = 1000).start().await;
+    let names = |prefix: &str| (0..=KEYS_MAX).map(|number| format!("{{t}}{prefix}{number}")).collect::<Vec<_>>();
+    let old = names("old");
+    let new = names("new");
+    assert_eq!(cluster.call(0, &format!("MSET {} 0", old.join(" 0 "))).await, ClientReply::value("+OK"));
+    cluster.call(0, &format!("CLUSTER SET transaction_keys_max {KEYS_MAX}")).await;
+    cluster.until_stable().await;
+    for command in [
+        format!("MSET {} 1", new.join(" 1 ")),
+        format!("MSETNX {} 1", new.join(" 1 ")),
+        format!("BITOP OR {{t}}new {}", old.join(" ")),
+        format!("DEL {}", old.join(" ")),
+        format!("UNLINK {}", old.join(" ")),
+    ] {
+        let reply = cluster.connect(0).last_reply(&[&command]).await;
+        assert!(reply.starts_with("-ERR not done: more than 2000 keys"), "{command:.10}: {reply}");
+        assert_eq!(cluster.call(1, "DBSIZE").await, ClientReply::value(&format!(":{}", old.len())), "{command:.10}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_value_never_has_two_names() {
+    for command in ["RENAME", "RENAMENX"] {
+        let (cluster, [near, far]) = near_and_far().await;
+        assert!(cluster.set(3, &far, "value").await.is_done());
+        let client = cluster.connect(0);
+        client.send(&[format!("{command} {far} {near}")]);
+        while cluster.get(1, &near).await == ClientReply::nil() {
+            assert!(cluster.elapsed_ms() < 10_000, "{command} has no effect");
+            cluster.sleep_ms(5).await;
+        }
+        assert_eq!(cluster.get(3, &far).await, ClientReply::nil(), "{command}");
     }
 }
 

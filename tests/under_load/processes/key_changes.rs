@@ -133,5 +133,7 @@ fn a_connections_write_quorum_holds_while_events_are_on() {
     cluster.kill(1);
     wait_until("both are down", || cluster.node(0).info("peers_up").as_deref() == Some("0"));
     assert_eq!(ask(&mut client, "QUORUM WRITE 1"), Reply::ok());
-    assert!(WRITES.iter().all(|write| ask(&mut client, write) == Reply::ok()));
+    let [single_keys @ .., several_keys] = WRITES;
+    assert!(single_keys.iter().all(|write| ask(&mut client, write) == Reply::ok()));
+    assert!(ask(&mut client, several_keys).is_error("NOQUORUM 1 of 2"), "a transaction needs the cluster's quorum");
 }

@@ -347,7 +347,7 @@ impl Evictor {
             }
             return Attempt::Succeeded;
         }
-        if !self.is_due(policy, source).await {
+        if node.memory.delays_horizon() || !self.is_due(policy, source).await {
             return Attempt::Succeeded;
         }
         let Some((mut horizon, up_to)) = self.estimate_horizons(HORIZON_TARGET).await else {
@@ -361,7 +361,7 @@ impl Evictor {
             // Much has been written meanwhile, and there is no time to save what is in use.
             horizon = self.estimate_horizons(HORIZON_TARGET).await.map_or(horizon, |(later, _)| later);
         }
-        if self.is_due(policy, source).await && self.new_horizon().is_none() {
+        if self.is_due(policy, source).await && self.new_horizon().is_none() && !node.memory.delays_horizon() {
             if is_on(Mutation::EvictionOfOneNode) {
                 Slot::all().for_each(|slot| drop(replica.store.discard(slot, horizon, replica.wall.now())));
                 return Attempt::Succeeded;

@@ -82,6 +82,11 @@ impl<'a> ClusterView<'a> {
         quorum.replicas > 1 && 2 * quorum.write > quorum.replicas
     }
 
+    /// Whether this node is the only member, so that no transaction needs a message.
+    pub(super) fn is_single_node(&self) -> bool {
+        self.topology.quorum.replicas == 1 && self.topology.is_fully_replicated()
+    }
+
     /// Whether a transaction of so many keys travels in parts.
     pub(super) fn is_large(&self, keys: usize) -> bool {
         let small_keys_max = match self.limits.part_keys.load(Ordering::Relaxed) {
@@ -128,8 +133,10 @@ impl<'a> ClusterView<'a> {
 
     /// Checks that a transaction may have so many keys.
     pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
+        // Only a transaction that can neither travel in parts nor stay at one node has to fit into a message.
+        let may_exceed_message = self.allows_commit_records() || self.is_single_node();
         let keys_max = match self.limits.keys_max.load(Ordering::Relaxed) {
-            0 if keys > self.keys_at_once() && self.allows_commit_records() => {
+            0 if keys > self.keys_at_once() && may_exceed_message => {
                 usize::try_from(TRANSACTION_KEYS_MAX.max).unwrap_or(usize::MAX)
             }
             0 => self.keys_at_once(),
@@ -137,7 +144,7 @@ impl<'a> ClusterView<'a> {
         };
         if keys <= keys_max {
             return Ok(());
-        } else if self.allows_commit_records() || self.limits.keys_max.load(Ordering::Relaxed) > 0 {
+        } else if may_exceed_message || self.limits.keys_max.load(Ordering::Relaxed) > 0 {
             return Err(TransactionError::TooManyKeys(keys_max));
         }
         Err(TransactionError::TooManyKeysAtOnce(keys_max))

@@ -20,11 +20,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringkv_base::config::MaxmemoryPolicy;
-use ringkv_base::memory::job;
+use ringkv_base::memory::job::{self, Job, Use};
 use ringkv_base::memory::working::{POLL_INTERVAL, Room};
 use ringkv_base::ring::{NodeNumber, NodeTable, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::admission::{Admission, Ticket};
+use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::version::Version;
 use ringkv_peer::PeerReply;
 use tokio::sync::Notify;
@@ -365,11 +366,6 @@ impl Memory {
         self.limit() == 0 || self.replica.working_memory.connection_bytes() < CONNECTION_ALLOWANCES * self.allowance()
     }
 
-    /// Whether a long write can be a transaction when its turn has come.
-    pub fn fits_long_write(&self, write: LongWrite) -> bool {
-        write.working_bytes() <= self.room().capacity
-    }
-
     /// Whether requests and replies have used up the working memory.
     pub fn is_short(&self) -> bool {
         let working = &self.replica.working_memory;
@@ -399,9 +395,20 @@ impl Memory {
             && (self.is_any_node_full() || self.is_short() || self.is_eviction_behind())
     }
 
-    /// Waits for the turn of a long write, which lasts until the result is dropped. All at once would cause `OOM` or evictions.
-    pub async fn wait_for_turn(&self, write: LongWrite) -> Ticket {
-        self.long_writes.enter_with(write.working_bytes()).await
+    /// Waits for the turn of a long write, which lasts until the ticket is dropped. All at once would cause `OOM` or
+    /// evictions. `None` if there is no room for the write. A deletion always gets its turn, since it frees memory.
+    pub async fn wait_for_turn(&self, write: LongWrite) -> Option<Ticket> {
+        let turn = self.long_writes.enter_with(write.working_bytes()).await;
+        // Beyond the allowance, the margin has room for the smallest allowance once more. The turn may use that.
+        let lacking = write.working_bytes().saturating_sub(self.allowance_bytes_min.load(Ordering::Relaxed));
+        if lacking == 0 || write.added_bytes == 0 {
+            return Some(turn);
+        }
+        // A job waits for the rest, and has keys evicted for it. Its reservation ends here, since the transaction
+        // counts what it takes.
+        let job = Job::new(&self.replica.working_memory, Lane::Updates, Owner::current());
+        let has_room = job.complete(move || job::reserve(Use::Changes, lacking).is_ok()).await;
+        has_room.then_some(turn)
     }
 
     /// How much memory the value cache may keep at present.
@@ -511,7 +518,8 @@ impl Memory {
         self.tombstone_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
-    /// The memory that will count toward the limit once the indexes have dropped the keys that were evicted.
+    /// The memory that will count toward the limit once the indexes have dropped the keys that were evicted, and large
+    /// transactions their commit records.
     pub(crate) fn lasting_bytes(&self) -> usize {
         self.lasting_budget().map_or(0, Budget::counted)
     }
@@ -521,8 +529,20 @@ impl Memory {
         self.lasting_budget().is_some_and(Budget::is_at_limit)
     }
 
+    /// Whether a new horizon waits for the end of the large transactions. It would interrupt them, since it changes the
+    /// version of each missing key that they have read. It does not wait if the keys or a write need the room now.
+    pub(crate) fn delays_horizon(&self) -> bool {
+        self.replica.store.large_intents().any()
+            && !self.replica.working_memory.has_waiting_write()
+            && !self.is_full()
+            && self.lasting_budget().is_some_and(|budget| budget.stored <= budget.stored_max())
+    }
+
     fn lasting_budget(&self) -> Option<Budget> {
-        let freed_later = self.indexes.freed_later(self.replica.store.used_bytes());
+        let store = &self.replica.store;
+        // To make room for a commit record, eviction would in the end take the keys that its transaction is writing.
+        let record_bytes = store.large_intents().record_bytes(self.replica.wall.now());
+        let freed_later = self.indexes.freed_later(store.used_bytes()) + record_bytes;
         self.budget().map(|budget| Budget { stored: budget.stored.saturating_sub(freed_later), ..budget })
     }
 

@@ -178,67 +178,81 @@ impl Context<'_> {
 
     /// DEL, UNLINK: the number of keys that had a value.
     pub(crate) fn delete(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
-        write_at_once(self, spec).unwrap_or_else(|| Ok(self.delete_each()))
+        if self.request.len() == 2 && self.write_way(Motive::Deletion, 1..2) == WriteWay::Update {
+            return Ok(self.delete_single());
+        }
+        write_at_once(self, spec).unwrap_or_else(|| Ok(self.delete_key_by_key()))
     }
 
-    /// Where write quorums overlap (2 W > N), each key is deleted by an update, so that only one of several clients that delete the
-    /// same value counts it.
-    fn delete_each(&mut self) -> Flow {
-        let (request, from) = (self.request, self.resume_at.max(1));
-        let (end, coverage) = self.batch_end(request, from, 1);
-        let (coordinator, protocol) = (&self.server.coordinator, self.state.protocol);
-        let use_updates = self.write_way(Motive::Deletion, from..end) == WriteWay::Update;
-        let batch = &mut *self.batch;
-        for slot in (from..end).map(|argument| Slot::of_key(request.arg(argument))) {
-            let place = if coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };
-            if !use_updates && batch.write_has_to_wait(slot, self.state.quorum)
-                || route(place, || batch.earlier(|| Some([slot]))) == Route::NextBatch
-            {
-                return Flow::Barrier;
-            }
+    /// Deletes the only key by an update, so that only one of several clients that delete the same value counts it.
+    fn delete_single(&mut self) -> Flow {
+        let Context { server, request, slot, now, .. } = *self;
+        let place = if server.coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };
+        if route(place, || self.batch.earlier(|| Some([slot]))) == Route::NextBatch {
+            return Flow::Barrier;
         }
-        let (mut queued, mut counted) = (0, 0);
+        match server.coordinator.write_local(slot, Record::new(request.arg(1), None, None), now) {
+            Some(before) => reply::integer(&mut self.batch.out, before.live.into()),
+            None => self.batch.push_update_with_reply(updates::deletion(slot, request.bytes(1), self.state.protocol)),
+        }
+        Flow::Next
+    }
+
+    /// Deletes each key by a plain write, in a cluster that allows no transaction.
+    fn delete_key_by_key(&mut self) -> Flow {
+        let request = self.request;
+        let from = self.resume_at.max(1);
+        let (end, coverage) = self.batch_end(request, from, 1);
+        if self.any_write_has_to_wait(from..end) {
+            return Flow::Barrier;
+        }
+        let mut queued = 0;
+        let mut counted = 0;
         for argument in from..end {
             let slot = Slot::of_key(request.arg(argument));
-            match coordinator.write_local(slot, Record::new(request.arg(argument), None, None), self.now) {
-                Some(before) => counted += i64::from(before.live),
-                None if use_updates => batch.push_update(updates::deletion(slot, request.bytes(argument), protocol)),
-                None => {
-                    batch.push_write(slot, request.bytes(argument), None, None);
-                    queued += 1;
-                }
+            let tombstone = Record::new(request.arg(argument), None, None);
+            if let Some(before) = self.server.coordinator.write_local(slot, tombstone, self.now) {
+                counted += i64::from(before.live);
+            } else {
+                self.batch.push_write(slot, request.bytes(argument), None, None);
+                queued += 1;
             }
         }
         self.push_multi_key_reply((queued, counted), coverage, ReplyKind::Deleted, PartialReply::Deleted);
         coverage.flow(end)
     }
 
-    /// MSET. Unless it can be one step, each pair is a plain write, and the reply is `OK` once all have reached their quorum.
+    /// MSET.
     pub(crate) fn write_many(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
-        let (request, from) = (self.request, self.resume_at.max(1));
-        if request.len() % 2 == 0 {
-            return Err(CommandError::WrongArity("mset"));
+        match self.request.len() {
+            3 => Ok(self.write_single(2, None)),
+            words if words.is_multiple_of(2) => Err(CommandError::WrongArity("mset")),
+            _ => write_at_once(self, spec).unwrap_or_else(|| Ok(self.write_key_by_key())),
         }
-        if request.len() == 3 {
-            return Ok(self.write_single(2, None));
-        } else if let Some(served) = write_at_once(self, spec) {
-            return served;
-        }
+    }
+
+    /// Writes each pair of an MSET by a plain write, in a cluster that allows no transaction.
+    fn write_key_by_key(&mut self) -> Flow {
+        let request = self.request;
+        let from = self.resume_at.max(1);
         let (end, coverage) = self.batch_end(request, from, 2);
-        let keys = (from..end).step_by(2);
-        if keys
-            .clone()
-            .any(|argument| self.batch.write_has_to_wait(Slot::of_key(request.arg(argument)), self.state.quorum))
-        {
-            return Ok(Flow::Barrier);
+        let positions = (from..end).step_by(2);
+        if self.any_write_has_to_wait(positions.clone()) {
+            return Flow::Barrier;
         }
         let mut queued = 0;
-        for argument in keys {
+        for argument in positions {
             let slot = Slot::of_key(request.arg(argument));
             queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None));
         }
         self.push_multi_key_reply((queued, 0), coverage, ReplyKind::Stored, PartialReply::Stored);
-        Ok(coverage.flow(end))
+        coverage.flow(end)
+    }
+
+    /// Whether the plain write of a key at one of these `positions` has to follow an earlier command of its batch.
+    fn any_write_has_to_wait(&self, positions: impl Iterator<Item = usize>) -> bool {
+        let mut slots = positions.map(|position| Slot::of_key(self.request.arg(position)));
+        slots.any(|slot| self.batch.write_has_to_wait(slot, self.state.quorum))
     }
 
     /// SET. With NX, XX, GET, KEEPTTL or a comparison it depends on what the key holds, and is an update.

@@ -38,7 +38,7 @@ pub(crate) fn call(spec: &CommandSpec, handler: Handler, context: &mut UpdateCon
 #[cold]
 fn reserve_for_arguments(spec: &CommandSpec, context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     job::begin_command();
-    // A long MSET has waited for its turn at its client's node, and goes key by key if it does not fit.
+    // A long MSET has waited for its turn and for room at its client's node.
     if !spec.flags.contains(Flags::DENYOOM) || spec.id == CommandId::MSet {
         return Ok(());
     }

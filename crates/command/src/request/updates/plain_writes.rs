@@ -13,7 +13,7 @@ pub(crate) enum Motive {
     Deletion,
     /// Its keyspace events are wanted.
     Events,
-    /// It has several keys, which have to change in one step.
+    /// It has several keys, which have to change in one step, even if its connection has chosen a smaller W.
     SeveralKeys,
     /// A plain write of its slot has just met another write, and was left in doubt.
     Contention,
@@ -43,9 +43,9 @@ pub(crate) fn write_way(
 ) -> WriteWay {
     let is_update = match motive {
         // Updates exclude each other only if write quorums overlap.
-        Motive::Deletion => 2 * cluster.write > cluster.replicas,
-        // A write that can succeed only as a plain one goes without its events, and key by key.
-        Motive::Events | Motive::SeveralKeys => connection.write >= cluster.update_quorum() || can_update(),
+        Motive::Deletion | Motive::SeveralKeys => 2 * cluster.write > cluster.replicas,
+        // A write that can succeed only as a plain one goes without its events.
+        Motive::Events => connection.write >= cluster.update_quorum() || can_update(),
         // No other write can keep a write from its first ack.
         Motive::Contention => connection.write > 1 && connection.write == cluster.write && can_update(),
         Motive::Pipeline => connection.write == cluster.write && can_update(),
@@ -68,24 +68,23 @@ mod tests {
 
     #[test]
     fn every_case_has_its_way() {
-        let motives = [Motive::Deletion, Motive::Events, Motive::Contention, Motive::Pipeline];
+        let motives = [Motive::Deletion, Motive::SeveralKeys, Motive::Events, Motive::Contention, Motive::Pipeline];
         let quorum = |(write, read)| Quorum { replicas: 3, write, read };
         // W and R of the connection and of the cluster, whether an update would reach its quorums, and the way for each motive.
         for (connection, cluster, can_update, expected) in [
-            ((2, 1), (2, 1), true, [Update, Update, Update, Update]),
-            ((2, 1), (2, 1), false, [Update, Update, Plain, Plain]),
-            ((2, 2), (2, 1), true, [Update, Update, Update, Update]),
-            ((2, 1), (2, 2), true, [Update, Update, Update, Update]),
-            ((3, 1), (2, 1), true, [Update, UpdateWithCopies(3), Plain, Plain]),
-            ((1, 1), (2, 1), true, [Update, Update, Plain, Plain]),
-            ((1, 1), (2, 1), false, [Update, Plain, Plain, Plain]),
-            ((1, 1), (1, 1), true, [Plain, Update, Plain, Update]),
-            ((1, 1), (1, 1), false, [Plain, Plain, Plain, Plain]),
-            ((2, 1), (1, 1), true, [Plain, UpdateWithCopies(2), Plain, Plain]),
+            ((2, 1), (2, 1), true, [Update, Update, Update, Update, Update]),
+            ((2, 1), (2, 1), false, [Update, Update, Update, Plain, Plain]),
+            ((2, 2), (2, 1), true, [Update, Update, Update, Update, Update]),
+            ((2, 1), (2, 2), true, [Update, Update, Update, Update, Update]),
+            ((3, 1), (2, 1), true, [Update, UpdateWithCopies(3), UpdateWithCopies(3), Plain, Plain]),
+            ((1, 1), (2, 1), true, [Update, Update, Update, Plain, Plain]),
+            ((1, 1), (2, 1), false, [Update, Update, Plain, Plain, Plain]),
+            ((1, 1), (1, 1), true, [Plain, Plain, Update, Plain, Update]),
+            ((1, 1), (1, 1), false, [Plain, Plain, Plain, Plain, Plain]),
+            ((2, 1), (1, 1), true, [Plain, Plain, UpdateWithCopies(2), Plain, Plain]),
         ] {
             let way = |motive| write_way(motive, quorum(connection), quorum(cluster), || can_update);
             assert_eq!(motives.map(way), expected, "{connection:?} in {cluster:?}, {can_update}");
-            assert_eq!(way(Motive::SeveralKeys), way(Motive::Events), "{connection:?} in {cluster:?}, {can_update}");
         }
     }
 }

@@ -54,20 +54,20 @@ pub enum TransactionError {
     TooLarge(usize),
     /// It travels in parts, and its changes are more than so many MiB.
     #[error(
-        "ERR not done: a transaction or script may change {0} MiB at most; divide it, or use a pipeline without MULTI (the limit \
-         is the setting transaction-bytes-max)"
+        "ERR not done: a command, transaction or script may change {0} MiB at most; divide it, or use a pipeline \
+         without MULTI (the limit is the setting transaction-bytes-max)"
     )]
     TooLargeForItsKeys(usize),
     /// There are more keys than `transaction_keys_max` allows, which is this.
     #[error(
-        "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI (the limit \
-         is the setting transaction-keys-max)"
+        "ERR not done: more than {0} keys in one command, transaction or script; divide it, or use a pipeline without \
+         MULTI (the limit is the setting transaction-keys-max)"
     )]
     TooManyKeys(usize),
     /// There are more keys than can be sent at once, which is this, and the quorums do not allow parts.
     #[error(
-        "ERR not done: more than {0} keys in one transaction or script; divide it, use a pipeline without MULTI, raise \
-         request_timeout_ms, or make write_quorum more than half of replication_factor"
+        "ERR not done: more than {0} keys in one command, transaction or script; divide it, use a pipeline without \
+         MULTI, raise request_timeout_ms, or make write_quorum more than half of replication_factor"
     )]
     TooManyKeysAtOnce(usize),
 }
@@ -79,6 +79,12 @@ impl ConsistentHashingKvStore {
     /// The reason why not.
     pub fn check_transaction(&self, slots: &[Slot]) -> Result<(), TransactionError> {
         ClusterView::of(&self.replica).check_transaction(slots)
+    }
+
+    /// Whether any keys can be updated at once: with several copies and a majority W, or on a single node.
+    pub fn allows_any_transaction(&self) -> bool {
+        let cluster = ClusterView::of(&self.replica);
+        cluster.allows_commit_records() || cluster.is_single_node()
     }
 
     /// Whether the settings allow a transaction that writes so many keys, whose names and values have so many bytes.
