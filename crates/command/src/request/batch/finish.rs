@@ -118,7 +118,6 @@ impl RequestBatch {
                 reply::integer(&mut writer.out, count.cast_signed());
                 continue;
             }
-            updated.by_ref().take(pending.updates).for_each(|result| self.unfinished.multi_key.add_update(result));
             let ReplyKind::Group { end, members } = pending.kind else {
                 let ReplyWriter { out, large, quorum_error, .. } = &mut writer;
                 render(

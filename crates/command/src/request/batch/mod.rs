@@ -198,14 +198,7 @@ impl RequestBatch {
     }
 
     /// Queues an update and adds its reply.
-    pub(crate) fn push_update_with_reply(&mut self, update: Update) {
-        let protocol = update.protocol;
-        self.push_update(update);
-        self.push_reply(0, ReplyKind::Updated, protocol);
-    }
-
-    /// Queues an update. Its reply belongs to the next pending reply.
-    pub(crate) fn push_update(&mut self, mut update: Update) {
+    pub(crate) fn push_update_with_reply(&mut self, mut update: Update) {
         if let Some(own_writes) = &mut self.own_writes {
             own_writes.add_update(self.work.updates.len(), &mut update);
         }
@@ -214,6 +207,7 @@ impl RequestBatch {
             _ => self.work.updated_slots.extend(update.slots()),
         }
         self.work.has_open_update |= update.is_open();
+        self.push_reply(0, ReplyKind::Updated, update.protocol);
         self.work.updates.push(update);
     }
 
@@ -310,9 +304,7 @@ impl RequestBatch {
     #[inline]
     pub(crate) fn push_counted_reply(&mut self, operations: usize, counted: i64, kind: ReplyKind, protocol: Protocol) {
         let command = self.timer.current().id;
-        let updates = self.work.updates.len() - self.work.assigned_updates;
-        self.work.assigned_updates = self.work.updates.len();
-        self.replies.push(PendingReply { command, at: self.out.len(), operations, updates, counted, kind, protocol });
+        self.replies.push(PendingReply { command, at: self.out.len(), operations, counted, kind, protocol });
     }
 
     /// The index of the next pending reply, for [`RequestBatch::group_replies`].
@@ -325,7 +317,7 @@ impl RequestBatch {
     pub(crate) fn group_replies(&mut self, at: usize, first: usize, protocol: Protocol) {
         let kind = ReplyKind::Group { end: self.out.len(), members: self.replies.len() - first };
         let command = self.timer.current().id;
-        self.replies.insert(first, PendingReply { command, at, operations: 0, updates: 0, counted: 0, kind, protocol });
+        self.replies.insert(first, PendingReply { command, at, operations: 0, counted: 0, kind, protocol });
     }
 
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.
@@ -405,7 +397,7 @@ impl RequestBatch {
     #[inline]
     pub fn awaited(&self) -> (CommandId, Option<&[u8]>) {
         let (reply, key) = match self.work.updates.first() {
-            Some(update) => (self.replies.iter().find(|reply| reply.updates > 0), update.keys.first()),
+            Some(update) => (self.replies.iter().find(|reply| reply.kind == ReplyKind::Updated), update.keys.first()),
             None => (self.replies.first(), self.work.operations.first().map(|operation| &operation.key)),
         };
         (reply.map_or(self.timer.current().id, |reply| reply.command), key.map(|key| &key[..]))

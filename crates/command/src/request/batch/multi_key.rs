@@ -1,8 +1,8 @@
 //! Result of a command with many keys: a count, or the first failure.
 
-use ringkv_base::codec::{count_of, is_error, reply};
+use ringkv_base::codec::reply;
 use ringkv_cluster::coordinator::{Outcome, ReplacedRecord};
-use ringkv_peer::{ReadRecord, UpdateResult};
+use ringkv_peer::ReadRecord;
 
 use super::quorum_errors::{EncodedReply, FirstQuorumError};
 
@@ -39,15 +39,6 @@ impl MultiKeyResult {
                 }
                 (_, Outcome::Read(_) | Outcome::Written(_)) => {}
             }
-        }
-    }
-
-    /// Adds the result of an update of one key. A write replies `OK`, and a deletion the number of deleted values.
-    pub(super) fn add_update(&mut self, result: UpdateResult) {
-        match count_of(result.bytes()).filter(|_| result.is_done()) {
-            Some(count) => self.count += i64::from(count > 0),
-            None if result.is_done() && !is_error(result.bytes()) => {}
-            None => _ = self.failure.get_or_insert_with(|| Box::new(result.into())),
         }
     }
 

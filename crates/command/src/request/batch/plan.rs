@@ -30,8 +30,6 @@ pub(crate) struct Work {
     pub(super) updated_slots: SmallVec<[Slot; 4]>,
     /// Whether an update may use any key.
     pub(super) has_open_update: bool,
-    /// How many of the updates belong to the pending replies so far.
-    pub(super) assigned_updates: usize,
 }
 
 /// How the work of a batch is carried out. The session runs it, and has the batch put the replies together.
@@ -95,7 +93,6 @@ impl RequestBatch {
     /// Takes all operations and updates. The next batch gets as much room for them as this one has used.
     pub(crate) fn take_stages(&mut self, quorum: Quorum) -> Stages {
         self.forget_operations();
-        self.work.assigned_updates = 0;
         let no_operations = Operations::with_capacity(self.work.operations.len());
         let no_updates = Vec::with_capacity(self.work.updates.len());
         Stages {

@@ -24,7 +24,7 @@ pub(crate) enum ReplyKind {
     Strings,
     /// The number of reads that found a live record, plus the count in `Unfinished::multi_key`.
     Existing,
-    /// The number of deleted live records, by writes and by updates, plus the count in `Unfinished::multi_key`.
+    /// The number of live records that its writes have deleted, plus the count in `Unfinished::multi_key`.
     Deleted,
     /// `OK` if all writes succeeded.
     Stored,
@@ -55,8 +55,6 @@ pub(super) struct PendingReply {
     /// The position of the reply in `RequestBatch::out`.
     pub(super) at: usize,
     pub(super) operations: usize,
-    /// The number of updates that belong to the reply.
-    pub(super) updates: usize,
     /// Keys that were counted during dispatch, in addition to those that the operations count.
     pub(super) counted: i64,
     pub(super) kind: ReplyKind,

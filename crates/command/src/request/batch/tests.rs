@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringkv_base::codec::reply;
 use ringkv_base::version::Version;
-use ringkv_cluster::coordinator::{Outcome, Outcomes, QuorumError, ReplacedRecord};
+use ringkv_cluster::coordinator::{Outcome, QuorumError, ReplacedRecord};
 use ringkv_peer::{ReadRecord, Reason};
 use ringkv_store::LARGE_BYTES;
 use smallvec::smallvec;
@@ -81,39 +81,35 @@ fn each_reply_uses_its_own_outcomes_even_after_failures() {
     assert_eq!(String::from_utf8_lossy(&batch.out), String::from_utf8_lossy(&expected));
 }
 
-/// Queues a DEL of `keys` keys, each deleted by an update.
+/// Queues a DEL of `keys` keys, each deleted by a plain write.
 fn delete(batch: &mut RequestBatch, keys: usize, kind: ReplyKind) {
     for _ in 0..keys {
-        batch.push_update(crate::request::updates::deletion(Slot::FIRST, Bytes::new(), Protocol::Resp2));
+        batch.push_write(Slot::FIRST, Bytes::new(), None, None);
     }
-    batch.push_reply(0, kind, Protocol::Resp2);
+    batch.push_reply(keys, kind, Protocol::Resp2);
 }
 
 #[test]
-fn deletions_by_updates_are_added_up_over_batches_and_fail_together() {
+fn deletions_are_added_up_over_batches_and_fail_together() {
     let mut batch = RequestBatch::default();
-    let replies = |words: &[&'static str]| {
-        words
-            .iter()
-            .map(|&word| match word.split(' ').next() {
-                Some("NOQUORUM") => UpdateResult::NotDone { reason: Reason::Unavailable, message: word.into() },
-                Some("INDETERMINATE") => UpdateResult::Unknown { message: word.into() },
-                _ => UpdateResult::unchanged(word),
-            })
-            .collect()
-    };
+    let mut value = ReplacedRecord::default();
+    value.live = true;
+    let deleted = || Outcome::Written(value);
+    let missing = Outcome::Written(ReplacedRecord::default());
+    let failure = |reachable| QuorumError::TooFewForWrite { reachable, needed: 3 };
     delete(&mut batch, 3, ReplyKind::Deleted);
     delete(&mut batch, 3, ReplyKind::Deleted);
     delete(&mut batch, 2, ReplyKind::Partial(PartialReply::Deleted));
-    assert_eq!(batch.take_stages(QUORUM).updates.len(), 8);
-    let (one, none, lost) = (":1\r\n", ":0\r\n", "NOQUORUM lost");
-    batch.finish(Outcomes::new(), replies(&[one, none, one, one, lost, "INDETERMINATE", one, one]));
-    assert_eq!(String::from_utf8_lossy(&batch.out), ":2\r\n-NOQUORUM lost\r\n");
+    assert_eq!(batch.take_stages(QUORUM).operations.len(), 8);
+    let counted = [deleted(), missing, deleted()];
+    let failed = [deleted(), Outcome::Failed(failure(1)), Outcome::Failed(failure(2))];
+    batch.finish(counted.into_iter().chain(failed).chain([deleted(), deleted()]).collect(), Vec::new());
+    assert_eq!(String::from_utf8_lossy(&batch.out), format!(":2\r\n-{}\r\n", failure(1)));
 
     batch.out.clear();
     delete(&mut batch, 1, ReplyKind::Deleted);
-    assert_eq!(batch.take_stages(QUORUM).updates.len(), 1);
-    batch.finish(Outcomes::new(), replies(&[one]));
+    assert_eq!(batch.take_stages(QUORUM).operations.len(), 1);
+    batch.finish([deleted()].into_iter().collect(), Vec::new());
     assert_eq!(String::from_utf8_lossy(&batch.out), ":3\r\n", "with what the first part came to");
 }
 
