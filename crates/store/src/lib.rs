@@ -49,7 +49,8 @@ use ringkv_base::version::{Hlc, Incarnation, Version};
 
 pub(crate) use changes::awaited_keys::AwaitedKeys;
 pub use changes::capture::{
-    BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, LOG_BYTES_MAX, Position, PrefixMap, Prefixes,
+    BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, LOG_BYTES_MAX, LogBatch, Position, PrefixMap, Prefixes,
+    TransactionWrite,
 };
 pub use changes::entry::{Body, Entry, ValueHead};
 pub use changes::entry_buffer::{EntryBuffer, Pieces};
@@ -146,7 +147,7 @@ pub struct LocalKvStore {
     pub due_hashes: DueHashes,
     uncommitted: UncommittedIndex,
     promises: Promises,
-    intents: Intents,
+    intents: Arc<Intents>,
     /// What is remembered of recent writes.
     pub ledger: Ledger,
     fences: Fences,
@@ -178,7 +179,7 @@ impl LocalKvStore {
             due_hashes: DueHashes::default(),
             uncommitted: UncommittedIndex::new(options.nodes),
             promises: Promises::new(),
-            intents: Intents::default(),
+            intents: Arc::default(),
             ledger: Ledger::new(),
             fences: Fences::new(),
             awaited_keys: AwaitedKeys::default(),

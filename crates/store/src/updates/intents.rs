@@ -42,10 +42,12 @@
 //! settled. An attempt to settle that gets its promises and then misses its acks leaves one more; the next one waits for it
 //! to be abandoned.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fnv::FnvHashSet;
+use foldhash::fast::SeedableRandomState;
 use parking_lot::Mutex;
 use ringkv_base::database::Database;
 use ringkv_base::mutation::{Mutation, is_on};
@@ -56,9 +58,11 @@ use ringkv_base::version::Version;
 use super::intent_keys::IntentKeys;
 use super::intent_lists::{Intent, IntentLists};
 use super::large_intents::{Large, LargeIntents};
+use crate::changes::capture::TransactionWrite;
 use crate::changes::entry::Entry;
 use crate::records::record::StoredRecord;
 use crate::records::slot_table::{HashedKey, found};
+use crate::writes::commit::hash;
 use crate::{LocalKvStore, Lookup, ascending_slots};
 
 /// One search for abandoned transactions ends with the one with which it has so many keys.
@@ -74,6 +78,32 @@ pub(crate) struct Intents {
     /// How many keys they have.
     pub(super) key_count: AtomicUsize,
     pub(super) lists: Mutex<IntentLists>,
+}
+
+/// The intents of a store, for an observer of its changes.
+pub(crate) struct SharedIntents {
+    intents: Arc<Intents>,
+    /// The store's hash function, by which intents are found.
+    hash_state: SeedableRandomState,
+}
+
+impl SharedIntents {
+    pub(crate) fn of(store: &LocalKvStore) -> Self {
+        Self { intents: Arc::clone(&store.intents), hash_state: store.hash_state.clone() }
+    }
+
+    /// Describes a record that is being stored, if its key has an intent.
+    pub(crate) fn transaction_write(&self, record: &StoredRecord) -> Option<TransactionWrite> {
+        if !self.intents.may_exist() {
+            return None;
+        }
+        let key_hash = hash(&self.hash_state, record.key());
+        let lists = self.intents.lists.lock();
+        let ballots @ [_, ..] = lists.by_key.ballots(key_hash) else { return None };
+        let version = record.version();
+        let is_ballot = ballots.contains(&version) && !lists.by_ballot[&version].settles;
+        Some(TransactionWrite { version, is_ballot })
+    }
 }
 
 /// What a reader may do with a record.

@@ -11,7 +11,7 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
-pub use log::LOG_BYTES_MAX;
+pub use log::{LOG_BYTES_MAX, LogBatch, TransactionWrite};
 pub use notes::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, Position};
 pub(crate) use notes::{Captures, OpenCaptures};
 pub use prefixes::{PrefixMap, Prefixes};

@@ -17,6 +17,7 @@ use crate::StoredRecord;
 use crate::changes::change::{Cause, Change};
 use crate::records::memory::used_bytes;
 use crate::records::segments::position_of;
+use crate::updates::intents::SharedIntents;
 
 /// A capture whose notes take more than this is lost. Old records count only toward the room of all captures.
 const NOTED_BYTES_MAX: usize = 256 << 20;
@@ -60,6 +61,8 @@ impl Position {
 pub struct Capture {
     /// The keys that it is about, unless it is about all.
     pub(super) prefixes: Option<Prefixes>,
+    /// The intents of the store, by which a log knows the writes of transactions.
+    intents: SharedIntents,
     pub(super) notes: Mutex<Notes>,
 }
 
@@ -103,8 +106,8 @@ pub(super) struct ChangedNames {
 }
 
 impl Capture {
-    pub(super) fn new(kind: Kind, prefixes: Option<Prefixes>) -> Arc<Self> {
-        Arc::new(Self { prefixes, notes: Mutex::new(Notes { kind, bytes: 0, is_lost: false }) })
+    pub(super) fn new(kind: Kind, prefixes: Option<Prefixes>, intents: SharedIntents) -> Arc<Self> {
+        Arc::new(Self { prefixes, intents, notes: Mutex::new(Notes { kind, bytes: 0, is_lost: false }) })
     }
 
     /// Calls `act` with its log. `None` if it is none, or has missed a change.
@@ -347,7 +350,7 @@ impl Captures {
         let (key, mut room) = (change.key(), self.room.load(Ordering::Relaxed));
         self.open.read().visit(key, |capture| {
             let notes = &mut *capture.notes.lock();
-            if !notes.is_lost && notes.kind.add(change) {
+            if !notes.is_lost && notes.kind.add(change, &capture.intents) {
                 notes.bytes += NOTE_BYTES + key.len();
             }
             notes.fit_into(&mut room);
@@ -357,7 +360,7 @@ impl Captures {
 
 impl Kind {
     /// Returns whether the key got a note, beside which it takes [`NOTE_BYTES`].
-    fn add(&mut self, change: Change<'_>) -> bool {
+    fn add(&mut self, change: Change<'_>, intents: &SharedIntents) -> bool {
         match (self, change) {
             (Self::Snapshot(old), Change::Write { before, record, .. }) => {
                 let writer = record.version().node();
@@ -372,8 +375,12 @@ impl Kind {
             (Self::Snapshot(_), Change::Revert(_)) => false,
             (_, Change::Removal { record, .. }) if record.is_tombstone() => false,
             (Self::Live(names), _) => names.add(change.key()),
+            (Self::Log(log), Change::Write { record, .. }) => {
+                log.add(record.key(), intents.transaction_write(record));
+                false
+            }
             (Self::Log(log), _) => {
-                log.add(change.key());
+                log.add(change.key(), None);
                 false
             }
         }

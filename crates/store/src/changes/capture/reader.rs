@@ -1,11 +1,13 @@
 //! Opens and closes captures, and reads the store through them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::database::Database;
 use ringkv_base::ring::Slot;
+use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
 
 use super::log::KeyLog;
@@ -13,10 +15,13 @@ use super::notes::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, ChangedNames, Kind, Old
 use super::prefixes::Prefixes;
 use crate::listing::digest::select_page;
 use crate::records::segments::position_of;
-use crate::{LocalKvStore, StoredRecord};
+use crate::updates::intents::SharedIntents;
+use crate::{LocalKvStore, Lookup, StoredRecord};
 
-/// How long the beginning of a snapshot waits for the lock of a slot, which a slow script may hold.
+/// How long a reader that needs all slots waits for the lock of one, which a slow script may hold.
 const LOCK_WAIT: Duration = Duration::from_millis(20);
+/// So many times [`CaptureReader::changed_at_once`] catches up with a log before it stops the writers.
+const UNLOCKED_PASSES_MAX: usize = 4;
 /// A page of names ends when so many keys were looked at, however few have had the prefixes.
 const VISITED_KEYS_MAX: usize = 8 * BATCH_KEYS;
 
@@ -52,6 +57,57 @@ impl CaptureReader<'_> {
         self.0.slots[slot.as_usize()].lock().version_of(self.0.hashed(key))
     }
 
+    /// A version that no write of this key has exceeded here, not even a deletion whose tombstone was dropped.
+    #[must_use]
+    pub fn version_max_of(self, slot: Slot, key: &[u8]) -> Version {
+        self.0.slots[slot.as_usize()].lock().superseding_version(self.0.hashed(key))
+    }
+
+    /// What `copy` makes of each key that a log has from `position` on, all at one moment. `None` if the log lacks that
+    /// position, or a lock is held for long. It is for a store without replicas, whose transactions keep their slots
+    /// locked until they have logged all keys.
+    pub fn changed_at_once<T>(
+        self,
+        capture: &Capture,
+        mut position: u64,
+        now: UnixMs,
+        copy: impl Fn(Lookup<'_>) -> T,
+    ) -> Option<BTreeMap<Bytes, T>> {
+        let mut take_logged = || {
+            let end = capture.with_log(|log| log.end())?;
+            let mut keys = Vec::new();
+            while position < end {
+                let batch = capture.with_log(|log| log.read(position, 1))??;
+                keys.extend(batch.keys);
+                position = batch.end;
+            }
+            Some(keys)
+        };
+        let mut copies = BTreeMap::new();
+        // A step of very many keys is the exception: it unlocks each slot when that is done.
+        let _turn = self.0.many_keys_turn.try_lock_for(LOCK_WAIT)?;
+
+        // If nothing was logged while the last keys were read, each key has been read since its last change.
+        for _ in 0..UNLOCKED_PASSES_MAX {
+            let keys = take_logged()?;
+            if keys.is_empty() {
+                return Some(copies);
+            }
+            for key in keys {
+                let copied = self.0.read_without_use(Slot::of_key(&key), &key, now, &copy);
+                copies.insert(key, copied);
+            }
+        }
+
+        // Other threads write without a pause, so they have to wait for the last few keys.
+        let tables: Vec<_> = self.0.slots.iter().map(|cell| cell.0.try_lock_for(LOCK_WAIT)).collect::<Option<_>>()?;
+        for key in take_logged()? {
+            let copied = copy(tables[Slot::of_key(&key).as_usize()].look_up_without_use(self.0.hashed(&key), now));
+            copies.insert(key, copied);
+        }
+        Some(copies)
+    }
+
     /// Some wanted keys from a position on, in order, and the position up to which they are complete. Tombstones are among them.
     pub fn names(
         self,
@@ -82,7 +138,7 @@ impl CaptureReader<'_> {
     }
 
     fn open(self, kind: Kind, prefixes: Option<Prefixes>) -> Arc<Capture> {
-        let capture = Capture::new(kind, prefixes);
+        let capture = Capture::new(kind, prefixes, SharedIntents::of(self.0));
         self.0.observers().change_captures(|captures| captures.add(&capture));
         capture
     }

@@ -8,8 +8,8 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Hlc, Incarnation, Version};
 
-use super::{Capture, CaptureReader, Position};
-use crate::{LocalKvStore, RevertResult, StoreOptions};
+use super::{Capture, CaptureReader, Position, Prefixes, TransactionWrite};
+use crate::{LocalKvStore, RevertResult, StoreOptions, StoredRecord};
 
 const NOW: UnixMs = UnixMs(1000);
 const WRITER: NodeNumber = NodeNumber(1);
@@ -150,4 +150,47 @@ fn a_flush_of_very_many_keys_loses_the_captures() {
     let live = bench.reader().open_live();
     drop(bench.store.flush(bench.tick()));
     assert!(live.is_lost());
+}
+
+#[test]
+fn a_log_has_the_versions_of_the_writes_whose_keys_have_intents() {
+    let bench = Bench::new(true);
+    let log = bench.reader().open_log(Prefixes(vec![Bytes::new()]));
+    let ballot = bench.tick();
+    bench.store.begin_transaction(ballot, ["a", "b"].iter(), false, NOW);
+    bench.store.copy_fetched(Slot::of_key(b"a"), Record::new(b"a", None, None), ballot, NOW);
+    let overtaking = bench.write("b", Some("2"));
+    bench.write("c", Some("3"));
+    let batch = log.with_log(|log| log.read(0, 1)).flatten().unwrap();
+    assert_eq!(batch.keys, ["a", "b", "c"]);
+    let own = TransactionWrite { version: ballot, is_ballot: true };
+    let other = TransactionWrite { version: overtaking, is_ballot: false };
+    assert_eq!(batch.transaction_writes, [("a".into(), own), ("b".into(), other)]);
+}
+
+#[test]
+fn changed_keys_are_read_at_one_moment_while_another_thread_writes_them() {
+    const KEYS: [&[u8]; 2] = [b"a", b"b"];
+    let bench = Bench::new(false);
+    let (store, reader) = (&bench.store, bench.reader());
+    let log = reader.open_log(Prefixes(vec![Bytes::new()]));
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for number in 1..=20_000 {
+                let version = Version::new(Hlc(number), WRITER, Incarnation::new(1));
+                store.write_at_once(&KEYS.map(|key| (key, Some(&b"v"[..]))), NOW, || true, |_| version);
+            }
+        });
+        let mut has_ended = false;
+        while !has_ended {
+            let was_finished = writer.is_finished();
+            let Some(versions) = reader.changed_at_once(&log, 0, NOW, |found| found.live().map(StoredRecord::version))
+            else {
+                continue;
+            };
+            assert_eq!(versions.get(KEYS[0]), versions.get(KEYS[1]));
+            assert!(!was_finished || versions.len() == KEYS.len());
+            has_ended = was_finished;
+        }
+    });
 }
