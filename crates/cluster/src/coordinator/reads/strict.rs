@@ -163,13 +163,20 @@ impl<'a> StrictReads<'a> {
     /// Reads the keys again while they are claimed. Returns the outcomes, and what [`Self::first_change`] says of them.
     pub async fn read_claimed(&self) -> (Outcomes, Option<usize>) {
         let replica = &self.coordinator.replica;
-        let renewed = RenewedClaim::new(self.coordinator, replica.next_id());
-        renewed.claim.set_keys(&mut self.reads.iter().map(|read| &read.key[..]));
-        renewed.claim.confirm(false).await;
+        let _claim = self.claim(false).await;
         let mut again = Self::new(self.coordinator, self.quorum, self.reads);
         let outcomes = again.read(true, replica.wall.now()).await;
         let changed = again.first_change(&outcomes).await;
         (outcomes, changed)
+    }
+
+    /// Makes later writes of the keys wait at all nodes, until the result is dropped. If it `awaits_writes`, those that are
+    /// under way get some time to arrive.
+    pub async fn claim(&self, awaits_writes: bool) -> impl Send + Sync + use<> {
+        let renewed = RenewedClaim::new(self.coordinator, self.coordinator.replica.next_id());
+        renewed.claim.set_keys(&mut self.reads.iter().map(|read| &read.key[..]));
+        renewed.claim.confirm(awaits_writes).await;
+        renewed
     }
 
     /// Adds the own copies to `outcomes`, and returns those that are not confirmed; `None` if there was no check.
