@@ -19,22 +19,13 @@ pub(super) struct Followed {
     pub(super) defined_at: UnixMs,
     /// Only the follower writes. The inner lock is asynchronous, since a long search or a large batch holds it on another thread.
     /// The follower may leave it to long searches, and put a copy in its place.
-    pub(super) content: Mutex<Arc<RwLock<Content>>>,
+    pub(super) index: Mutex<Arc<RwLock<Index>>>,
     /// The searches that wait for the next refresh to begin; `None` once the index has no follower.
     waiters: Mutex<Option<Vec<Waiter>>>,
     pub(super) has_waiters: Notify,
     pub(super) state: Mutex<State>,
     /// The index from before FT.ALTER, which serves the searches of its fields until this one is built.
     pub(super) former: Mutex<Option<Arc<Self>>>,
-}
-
-#[derive(Clone)]
-pub(super) struct Content {
-    pub(super) index: Index,
-    /// The epoch whose shards it has.
-    pub(super) epoch: u64,
-    /// How often it was dropped for lack of memory.
-    pub(super) drops: u64,
 }
 
 /// What the follower reports.
@@ -54,26 +45,20 @@ pub(super) struct State {
 }
 
 /// The end of a complete refresh.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Refreshed {
+    /// The index as the refresh has left it, with only whole transactions. It stays so until all its searches have dropped this.
+    pub(super) index: Arc<OwnedRwLockReadGuard<Index>>,
+    /// The epoch whose shards the index has.
     pub(super) epoch: u64,
-    pub(super) drops: u64,
     /// Whether a source has had other definitions than this node.
     pub(super) has_other_definitions: bool,
 }
 
-impl Content {
-    /// Whether it is still the index that this refresh has completed.
-    pub(super) fn follows(&self, refreshed: Refreshed) -> bool {
-        (self.epoch, self.drops) == (refreshed.epoch, refreshed.drops)
-    }
-}
-
 impl Followed {
-    pub(super) fn new(Defined { definition, version, .. }: Defined, epoch: u64) -> Self {
+    pub(super) fn new(Defined { definition, version, .. }: Defined) -> Self {
         Self {
-            content: Arc::new(RwLock::new(Content { index: Index::new(Arc::clone(&definition)), epoch, drops: 0 }))
-                .into(),
+            index: Arc::new(RwLock::new(Index::new(Arc::clone(&definition)))).into(),
             definition,
             defined_at: version.hlc().wall(),
             waiters: Mutex::new(Some(Vec::new())),
@@ -83,9 +68,10 @@ impl Followed {
         }
     }
 
-    pub(super) async fn read(&self) -> OwnedRwLockReadGuard<Content> {
-        let content = Arc::clone(&self.content.lock());
-        content.read_owned().await
+    /// The index as it is now, which may be with a part of a transaction. A search needs [`Self::refresh`].
+    pub(super) async fn read(&self) -> OwnedRwLockReadGuard<Index> {
+        let index = Arc::clone(&self.index.lock());
+        index.read_owned().await
     }
 
     /// Waits for a refresh that begins after this call. All searches that wait share it.

@@ -196,13 +196,12 @@ impl Indexes {
                 let name = index.name.clone();
                 let is_same = before.get(&name).is_some_and(|old| old.definition.words == index.definition.words);
                 let kept = is_same.then(|| before.remove(&name)).flatten();
-                let epoch = self.coordinator.replica.topology.epoch;
                 let new = kept.unwrap_or_else(|| {
                     let former = before.get(&name).and_then(|old| old.former_for(&index.definition));
                     if before.get(&name).zip(former.as_ref()).is_some_and(|(old, former)| Arc::ptr_eq(old, former)) {
                         before.remove(&name);
                     }
-                    let new = Followed::new(index, epoch);
+                    let new = Followed::new(index);
                     *new.former.lock() = former;
                     Arc::new(new)
                 });

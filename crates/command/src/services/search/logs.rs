@@ -13,6 +13,7 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::{Incarnation, Version};
 use ringkv_cluster::replica::{Charge, Replica};
+use ringkv_peer::Release;
 use ringkv_store::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, Position, Prefixes};
 use tokio::time::Instant;
 
@@ -79,6 +80,7 @@ impl Logs {
         let is_shared =
             |slot| [from, replica.number].iter().all(|node| shards.replicas(shards.of_slot(slot)).contains(node));
         let mut changed = Vec::new();
+        let mut transaction_writes = Vec::new();
         self.busy.lock().remove(&question.reader);
         let divisor = if self.busy.lock().len() < BUSY_FOLLOWERS_MAX { 1 } else { SMALL_BATCH_DIVISOR };
         if is_on(Mutation::NewSourceListsNothing) {
@@ -88,7 +90,13 @@ impl Logs {
             (changed, cursor.listed) = self.list(store, question, (cursor.listed, is_new), divisor);
         } else if cursor.position < end {
             let batch = capture.with_log(|log| log.read(cursor.position, divisor)).flatten();
-            (changed, cursor.position) = batch.ok_or("has lost the changed keys")?;
+            let batch = batch.ok_or("has lost the changed keys")?;
+            changed = batch.keys;
+            cursor.position = batch.end;
+            if from == replica.number || replica.peer_has(from, Release::V0_7) {
+                transaction_writes = batch.transaction_writes;
+                transaction_writes.retain(|(key, _)| is_shared(Slot::of_key(key)));
+            }
         }
         let key_bytes: usize = changed.iter().map(Bytes::len).sum();
         if divisor == 1
@@ -103,7 +111,7 @@ impl Logs {
         };
         let shown = question.keys.iter().cloned().chain(changed).filter_map(with_version).collect();
         match check(replica, question.epoch)? == began_in && !capture.is_lost() {
-            true => Ok(Answer { is_new, cursor, end, shown, definitions }),
+            true => Ok(Answer { is_new, cursor, end, shown, definitions, transaction_writes }),
             false => Err("has lost the changed keys".to_owned()),
         }
     }
@@ -142,10 +150,14 @@ impl Logs {
         self.table.lock().by_id.get(&cursor.log).is_none_or(|log| !log.ends_at(cursor))
     }
 
+    /// The log of this cursor, unless it has ended.
+    pub(super) fn capture(&self, cursor: Cursor) -> Option<Arc<Capture>> {
+        self.table.lock().by_id.get(&cursor.log).map(|log| Arc::clone(&log.capture))
+    }
+
     /// Returns once the log of this cursor has keys behind it.
     pub(super) async fn until_changed(&self, cursor: Cursor) {
-        let capture = self.table.lock().by_id.get(&cursor.log).map(|log| Arc::clone(&log.capture));
-        if let Some(capture) = capture {
+        if let Some(capture) = self.capture(cursor) {
             capture.until_logged(cursor.position).await;
         }
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringkv_base::version::Version;
 use ringkv_peer::{PeerMessage, ServerRequest};
 use ringkv_search::{Listed, Page, Reduced, Rows, SearchError, Shard, Statistics, Summary, Verb};
-use ringkv_store::{Position, Prefixes};
+use ringkv_store::{Position, Prefixes, TransactionWrite};
 
 use super::wire::{Wire, wire_enum, wire_struct};
 
@@ -65,6 +65,8 @@ pub(super) struct Answer {
     pub(super) shown: Vec<(Bytes, Version)>,
     /// The digest of the source's definitions.
     pub(super) definitions: u64,
+    /// The writes of transactions in the part of the log that this answer covers. A node of 0.6.0 neither sends nor gets them.
+    pub(super) transaction_writes: Vec<(Bytes, TransactionWrite)>,
 }
 
 /// What the client's node wants of a searcher.
@@ -134,12 +136,37 @@ wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id)
 wire_enum!(TurnStep: 0 => Ask, 1 => Keep, 2 => End);
 wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
-wire_struct!(Answer: is_new, cursor, end, shown, definitions);
+wire_struct!(TransactionWrite: version, is_ballot);
 wire_struct!(Order: epoch, index, shards, waits, task);
 wire_enum!(Task: 0 => Describe, 1 => Statistics(search), 2 => Rows(search, page, statistics), 3 => Reduce(search, statistics), 4 => Cursor(id, count, is_resp3), 5 => BestScore(search, statistics), 6 => ReduceOrList(search, bytes_max), 7 => Load(search, keys));
 wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 => Rows(rows), 3 => Reduced(reduced), 4 => Reply(reply), 5 => Listed(documents));
 wire_struct!(Description: summary, percent);
 wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));
+
+/// An answer ends its message. So one without writes of transactions simply ends earlier, which is the form that 0.6.0 knows.
+impl Wire for Answer {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.is_new.put(out);
+        self.cursor.put(out);
+        self.end.put(out);
+        self.shown.put(out);
+        self.definitions.put(out);
+        if !self.transaction_writes.is_empty() {
+            self.transaction_writes.put(out);
+        }
+    }
+
+    fn take(input: &mut Bytes) -> Option<Self> {
+        Some(Self {
+            is_new: Wire::take(input)?,
+            cursor: Wire::take(input)?,
+            end: Wire::take(input)?,
+            shown: Wire::take(input)?,
+            definitions: Wire::take(input)?,
+            transaction_writes: if input.is_empty() { Vec::new() } else { Wire::take(input)? },
+        })
+    }
+}
 
 impl Task {
     /// The search that it is a step of, if any.

@@ -8,6 +8,7 @@
 //! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
 //! | `logs.rs`, `listings.rs` | a node as a *source*: it tells indexes which keys have changed |
 //! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
+//! | `unseen.rs` | which keys a follower still has to read before its index shows only whole transactions |
 //! | `idle.rs` | one poll for all followers that have nothing to do |
 //! | `room.rs`, `copies.rs` | what a follower does when memory is short, or long searches hold its index |
 //! | `searcher.rs` | a node as a *searcher*: it has its index refreshed, and searches some shards |
@@ -44,6 +45,7 @@ pub(crate) mod specs;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod unseen;
 mod wire;
 
 pub(crate) use commands::{dispatch, serve_definitions, serve_peer};

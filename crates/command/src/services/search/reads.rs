@@ -1,6 +1,6 @@
 //! The strict reads of a follower. They are no use of their keys, and return the records of this node's store where they can.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,10 +14,13 @@ use ringkv_base::value::Kind;
 use ringkv_base::version::Version;
 use ringkv_cluster::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError, StrictReads};
 use ringkv_peer::{ReadRecord, ReadValue};
-use ringkv_store::{Lookup, NewValue, StoredRecord, Stub};
+use ringkv_store::{BATCH_KEY_BYTES, Capture, CaptureReader, Lookup, NewValue, StoredRecord, Stub};
 
 /// How often a large value is fetched from another node, while it keeps changing.
 const FETCHES_MAX: usize = 3;
+
+/// A longer part of a log is read on another thread.
+const QUICK_LOG_BYTES_MAX: u64 = BATCH_KEY_BYTES as u64 / 8;
 
 /// What a strict read has returned.
 pub(super) struct Found {
@@ -40,14 +43,10 @@ pub(super) async fn read(
     let (permit, now) = (is_only_replica.then(|| replica.topology.try_permit()).flatten(), replica.wall.now());
     for key in keys {
         let slot = Slot::of_key(&key);
-        let is_wanted = |record: &&StoredRecord| record.info().is_some_and(|info| info.kind == kind);
-        let copy =
-            |lookup: Lookup<'_>| (lookup.version().unwrap_or_default(), lookup.live().filter(is_wanted).cloned());
+        let copy = |lookup: Lookup<'_>| own_copy(lookup, kind);
         let may_read_own = permit.is_some() && coordinator.is_replica(slot) && replica.may_serve_reads(slot);
         match may_read_own.then(|| replica.store.read_accepted(slot, &key, false, now, copy)).flatten() {
-            Some((version, record)) => {
-                found.push(Found { key, slot, version, record: record.map(|record| (record, false)) });
-            }
+            Some((version, record)) => found.push(Found { key, slot, version, record }),
             None => {
                 let read = Operation { slot, key, kind: OperationKind::ReadBrief };
                 by_shard.entry(replica.topology.shards().of_slot(slot)).or_default().push(read);
@@ -59,10 +58,46 @@ pub(super) async fn read(
     for read in join_all(by_shard.values().map(|reads| boxed(read_shard(coordinator, reads, kind))).collect()).await {
         found.extend(read?);
     }
-    if found.iter().filter_map(|found| found.record.as_ref()).any(|(record, _)| record.stub().is_some()) {
-        found = off_thread(Lane::Indexes, || copy_cold_values(found)).await;
-    }
-    Ok(found)
+    Ok(without_stubs(found).await)
+}
+
+/// Reads at one moment all keys that this node's log has from `position` on. It is for keys without replicas.
+/// `None` if that is not possible at present.
+pub(super) async fn read_changed_at_once(
+    coordinator: &ConsistentHashingKvStore,
+    log: Arc<Capture>,
+    position: u64,
+    kind: Kind,
+) -> Option<Vec<Found>> {
+    let is_quick = log.with_log(|log| log.end() - position <= QUICK_LOG_BYTES_MAX)?;
+    let replica = Arc::clone(&coordinator.replica);
+    let read = move || {
+        let copy = |lookup: Lookup<'_>| own_copy(lookup, kind);
+        let copies = CaptureReader(&replica.store).changed_at_once(&log, position, replica.wall.now(), copy)?;
+        let to_found = |(key, (version, record)): (Bytes, _)| Found { slot: Slot::of_key(&key), key, version, record };
+        // Once a change of the members has begun, the store may have writes that are not decided.
+        replica.topology.is_unreplicated().then(|| copies.into_iter().map(to_found).collect())
+    };
+    let found = if is_quick { read() } else { off_thread(Lane::Indexes, read).await };
+    Some(without_stubs(found?).await)
+}
+
+/// Makes later writes of these keys wait at all nodes, until the result is dropped.
+pub(super) async fn claim(coordinator: &Arc<ConsistentHashingKvStore>, keys: BTreeSet<Bytes>) -> Box<dyn Send + Sync> {
+    let to_read = |key: Bytes| Operation { slot: Slot::of_key(&key), key, kind: OperationKind::ReadBrief };
+    let reads: Vec<_> = keys.into_iter().map(to_read).collect();
+    Box::new(StrictReads::new(coordinator, strict_quorum(coordinator), &reads).claim(true).await)
+}
+
+/// The version and the record of a key in this node's store, as [`Found`] has them.
+fn own_copy(lookup: Lookup<'_>, kind: Kind) -> (Version, Option<(StoredRecord, bool)>) {
+    let wanted = lookup.live().filter(|record| record.info().is_some_and(|info| info.kind == kind));
+    (lookup.version().unwrap_or_default(), wanted.map(|record| (record.clone(), false)))
+}
+
+async fn without_stubs(found: Vec<Found>) -> Vec<Found> {
+    let has_stubs = found.iter().filter_map(|found| found.record.as_ref()).any(|(record, _)| record.stub().is_some());
+    if has_stubs { off_thread(Lane::Indexes, || copy_cold_values(found)).await } else { found }
 }
 
 /// Puts a copy in the place of each stub. So a search never waits for the disk, and the index counts the memory of the value.

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use ringkv_base::ring::Slot;
 use ringkv_base::util::lanes::Lane;
 use ringkv_base::util::task::off_thread;
-use ringkv_base::version::Version;
 use ringkv_cluster::node::{IndexCharge, IndexStage, Node};
 use tokio::time::{Instant, timeout};
 
@@ -66,14 +65,14 @@ impl IndexRoom {
     }
 
     /// How many of these keys are indexed next: at least one.
-    pub(super) fn piece_len(&self, keys: &[(Bytes, Version)]) -> usize {
+    pub(super) fn piece_len(&self, keys: &[Bytes]) -> usize {
         if !self.node.memory.evicts() && !self.node.replica.store.cold().has_any() {
             return keys.len();
         }
         let (store, now) = (&self.node.replica.store, self.node.replica.wall.now());
         let bytes_max = self.node.memory.index_room(IndexStage::Built) / PIECE_DIVISOR;
         let mut bytes = 0;
-        let fills_piece = |(key, _): &(Bytes, _)| {
+        let fills_piece = |key: &Bytes| {
             bytes += store.peek(Slot::of_key(key), key, now).map_or(0, |record| record.value_bytes());
             bytes >= bytes_max
         };
@@ -92,10 +91,11 @@ impl IndexRoom {
             return None;
         }
         let evicted = memory.indexes.evicted();
-        let (content, replica) = (self.followed.read().await, Arc::clone(&self.node.replica));
+        let index = self.followed.read().await;
+        let replica = Arc::clone(&self.node.replica);
         let find = move || {
             let now = replica.wall.now();
-            let gone = content.index.keys().filter(|key| replica.store.peek(Slot::of_key(key), key, now).is_none());
+            let gone = index.keys().filter(|key| replica.store.peek(Slot::of_key(key), key, now).is_none());
             gone.map(Bytes::copy_from_slice).collect()
         };
         Some((off_thread(Lane::Indexes, find).await, evicted))

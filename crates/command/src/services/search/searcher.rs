@@ -2,11 +2,13 @@
 //!
 //! Work begins on the thread that serves clients. If it turns out to be long, it begins again on another thread.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use ringkv_base::memory::job::{self, Job};
 use ringkv_base::memory::working::Need;
 use ringkv_base::mutation::{Mutation, is_on};
@@ -14,15 +16,16 @@ use ringkv_base::util::lanes::{Lane, Owner};
 use ringkv_base::util::phases::{self, Phase};
 use ringkv_base::util::task::block_on;
 use ringkv_search::{Definition, Listed, Plan, Reduced, Rows, SearchError, Selection, Shard, Statistics, Work};
-use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::timeout;
 
-use super::followed::{Content, Followed, Refreshed};
+use super::followed::{Followed, Refreshed};
 use super::indexes::Indexes;
 use super::messages::{Description, Failure, Order, Part, Search, Task};
 
 /// How long a search may compute at each of its steps, unless it names a time of its own.
 const COMPUTING_TIME_MAX: Duration = Duration::from_mins(1);
+/// So long a search that waits for a thread keeps the index of its refresh. After that it would hold up the follower.
+const QUEUED_HOLD_MAX: Duration = Duration::from_millis(10);
 /// A longer request is parsed on another thread.
 const QUICK_REQUEST_BYTES_MAX: usize = 32 << 10;
 
@@ -55,43 +58,64 @@ pub(super) async fn serve(
     if is_declined(&followed) {
         return Err(Failure::Building);
     }
-    let (content, refreshed) = refreshed(indexes, &followed, &order).await?;
+    let refreshed = refreshed(indexes, &followed, &order).await?;
     let Order { mut shards, task, .. } = order;
     if is_on(Mutation::ShardsAreNotFiltered) {
         shards = indexes.coordinator.replica.topology.shards().iter().map(|(shard, _)| shard).collect();
     }
-    let memory = &indexes.coordinator.replica.working_memory;
-    if memory.admit_quick_work(QUICK_NEED) {
-        match carry_out(&task, &plan, (content, &shards), &mut Work::new(&|| false)) {
+    if indexes.coordinator.replica.working_memory.admit_quick_work(QUICK_NEED) {
+        match carry_out(&task, &plan, (refreshed.clone(), &shards), &mut Work::new(&|| false)) {
             Err(SearchError::Interrupted) => {}
             outcome => return Ok(outcome?),
         }
-    } else {
-        drop(content);
     }
-    // It holds no lock while it waits for its turn, so the index may have been refreshed again.
-    let search = at_length(indexes, owner, plan.options.timeout, move |work| {
-        let content = block_on(followed.read());
-        content.follows(refreshed).then(|| carry_out(&task, &plan, (content, &shards), work)).transpose()
-    });
-    search.await?.ok_or(Failure::Outdated)
+    let limit = plan.options.timeout;
+    let search = move |refreshed, work: &mut Work<'_>| carry_out(&task, &plan, (refreshed, &shards), work);
+    search_at_length(indexes, (followed, refreshed), owner, limit, search).await
+}
+
+/// Runs `search` on another thread. A run that has waited long for its turn or for memory takes a refresh of its own,
+/// since between two refreshes the index may have a part of a transaction.
+async fn search_at_length(
+    indexes: &Indexes,
+    (followed, refreshed): (Arc<Followed>, Refreshed),
+    owner: Owner,
+    limit: Option<Duration>,
+    search: impl Fn(Refreshed, &mut Work<'_>) -> Result<Part, SearchError> + Send + 'static,
+) -> Result<Part, Failure> {
+    let epoch = refreshed.epoch;
+    let held = Arc::new(Mutex::new(Some(refreshed)));
+    let held_for_job = Arc::clone(&held);
+    let mut job = pin!(at_length(indexes, owner, limit, move |work| {
+        let held = held_for_job.lock().take();
+        match held.map_or_else(|| block_on(followed.refresh()), Ok) {
+            Ok(refreshed) if refreshed.epoch == epoch => search(refreshed, work).map(Ok),
+            Ok(_) => Ok(Err(Failure::Outdated)),
+            Err(failure) => Ok(Err(failure)),
+        }
+    }));
+    if let Ok(outcome) = timeout(QUEUED_HOLD_MAX, &mut job).await {
+        return outcome?;
+    }
+    *held.lock() = None;
+    job.await?
 }
 
 /// Searches some shards of an index, which stays locked no longer than that is needed.
 fn carry_out(
     task: &Task,
     plan: &Plan,
-    (content, shards): (OwnedRwLockReadGuard<Content>, &[Shard]),
+    (refreshed, shards): (Refreshed, &[Shard]),
     work: &mut Work<'_>,
 ) -> Result<Part, SearchError> {
-    let index = &content.index;
+    let index = &**refreshed.index;
     match task {
         Task::Rows(_, page, statistics) => {
             if let Some(tags) = Rows::of_tags((index, shards), plan, work)? {
                 return Ok(Part::Rows(tags));
             }
             let selection = Selection::new((index, shards), (plan, page), statistics.as_ref(), work)?;
-            drop(content);
+            drop(refreshed);
             selection.load(plan, work).map(Part::Rows)
         }
         Task::Reduce(_, statistics) => Reduced::of((index, shards), plan, statistics.as_ref(), work).map(Part::Reduced),
@@ -111,11 +135,7 @@ fn has_definition(indexes: &Indexes, Order { index: (name, version), .. }: &Orde
 }
 
 /// The index, after a refresh that begins now.
-async fn refreshed(
-    indexes: &Indexes,
-    followed: &Followed,
-    order: &Order,
-) -> Result<(OwnedRwLockReadGuard<Content>, Refreshed), Failure> {
+async fn refreshed(indexes: &Indexes, followed: &Followed, order: &Order) -> Result<Refreshed, Failure> {
     let is_indexing = followed.percent().is_some() || indexes.coordinator.replica.topology.is_unreplicated();
     let refreshed = followed.refresh().await;
     phases::spent(if is_indexing { Phase::Queue } else { Phase::Peer });
@@ -123,22 +143,21 @@ async fn refreshed(
     if refreshed.has_other_definitions {
         indexes.catch_up().await;
     }
-    let content = followed.read().await;
-    let is_current = refreshed.epoch == order.epoch && content.follows(refreshed) && has_definition(indexes, order);
-    if is_current { Ok((content, refreshed)) } else { Err(Failure::Outdated) }
+    let is_current = refreshed.epoch == order.epoch && has_definition(indexes, order);
+    if is_current { Ok(refreshed) } else { Err(Failure::Outdated) }
 }
 
 /// An index that is being built is waited for only briefly. Then it is described as far as it has come.
 async fn describe(indexes: &Indexes, followed: &Followed, order: &Order) -> Result<Description, Failure> {
-    let mut refresh = std::pin::pin!(refreshed(indexes, followed, order));
+    let mut refresh = pin!(refreshed(indexes, followed, order));
     let patience = indexes.coordinator.replica.config.request_timeout() / 2;
-    let (content, percent) = match timeout(patience, &mut refresh).await {
-        Ok(Err(_)) if followed.state.lock().is_out_of_memory => (followed.read().await, Some(0)),
-        Ok(content) => (content?.0, None),
-        Err(_) if let Some(percent) = followed.percent() => (followed.read().await, Some(percent)),
-        Err(_) => (refresh.await?.0, None),
+    let (index, percent) = match timeout(patience, &mut refresh).await {
+        Ok(Err(_)) if followed.state.lock().is_out_of_memory => (Arc::new(followed.read().await), Some(0)),
+        Ok(refreshed) => (refreshed?.index, None),
+        Err(_) if let Some(percent) = followed.percent() => (Arc::new(followed.read().await), Some(percent)),
+        Err(_) => (refresh.await?.index, None),
     };
-    Ok(Description { summary: content.index.summary(&order.shards), percent })
+    Ok(Description { summary: index.summary(&order.shards), percent })
 }
 
 /// Parses the words of a search.

@@ -1,7 +1,8 @@
-//! What a follower knows of its sources, and when a refresh is complete: a plain state machine without links or clocks.
+//! What a follower knows of its sources, and when a round of questions is complete: a plain state machine without links or clocks.
 //!
 //! A key is *open* for a source from when that has told of it, until it has shown exactly the version that a strict read has returned.
-//! A source is *complete* in a refresh when all its open keys were read in it, and so were all that it had logged when first asked in it.
+//! A source is *complete* in a round when it has told all that it had logged when first asked in it. Unless the round only
+//! [checks](Round::Check), all its open keys have to be read in it, too.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,11 @@ use ringkv_base::topology::Topology;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::Version;
 use ringkv_search::{Index, Shard};
-use ringkv_store::Position;
+use ringkv_store::{Position, TransactionWrite};
 use roaring::RoaringBitmap;
 
 use super::messages::{Answer, Cursor};
+use super::unseen::UnseenWrites;
 
 /// A question names at most so many keys, or about so many bytes of keys.
 const ASKED_KEYS_MAX: usize = 1024;
@@ -27,8 +29,20 @@ pub(super) struct Sources {
     /// The replicas of each shard that the node keeps, and how many of them have each acknowledged write among them.
     shards: Vec<Vec<NodeNumber>>,
     needed: usize,
-    /// The number of the latest refresh.
-    refresh: u64,
+    /// The number of the latest round.
+    round: u64,
+    /// What the latest round is for.
+    purpose: Round,
+}
+
+/// What a round of questions is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Round {
+    /// The follower reads each key that a source shows. Afterwards the index has all writes from before the round.
+    Read,
+    /// The follower only learns which writes of transactions the index lacks. It reads nothing, since any read could bring a
+    /// part of a further transaction.
+    Check,
 }
 
 #[derive(Default)]
@@ -38,18 +52,21 @@ struct Source {
     cursor: Option<Cursor>,
     /// While it lists its keys: the documents that it has not shown yet.
     unlisted: RoaringBitmap,
-    /// The open keys that were read in the latest refresh, and the others.
+    /// Whether all keys of its listing were read. Only then does `unseen` have the transactions from before its log.
+    is_listed: bool,
+    unseen: UnseenWrites,
+    /// The open keys that were read in the latest round, and the others.
     read: BTreeSet<Bytes>,
     unread: BTreeSet<Bytes>,
-    /// If a question is under way: the refresh in which it was asked, and its keys.
+    /// If a question is under way: the round in which it was asked, and its keys.
     asked: Option<(u64, Vec<Bytes>)>,
-    /// The position in its log that the latest refresh has to reach, once that is known.
+    /// The position in its log that the latest round has to reach, once that is known.
     target: Option<u64>,
-    /// Why it does not count in the latest refresh.
+    /// Why it does not count in the latest round.
     failure: Option<String>,
 }
 
-/// The state of the latest refresh.
+/// The state of the latest round.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Progress<'a> {
     Running,
@@ -59,16 +76,22 @@ pub(super) enum Progress<'a> {
 }
 
 impl Source {
-    fn is_complete(&self) -> bool {
+    fn is_complete(&self, purpose: Round) -> bool {
         let has_reached = |cursor: Cursor, target| cursor.listed == Position::END && cursor.position >= target;
         let has_told_all = self.cursor.zip(self.target).is_some_and(|(cursor, target)| has_reached(cursor, target));
+        let is_read = self.unread.is_empty() || purpose == Round::Check;
         let counts_early = self.target.is_some() && is_on(Mutation::FirstBatchCounts);
-        self.failure.is_none() && (has_told_all && self.unread.is_empty() && self.asked.is_none() || counts_early)
+        self.failure(purpose).is_none() && (has_told_all && is_read && self.asked.is_none() || counts_early)
+    }
+
+    /// Why it does not count in the latest round. A listing has to wait for one that reads, or its keys would pile up.
+    fn failure(&self, purpose: Round) -> Option<&str> {
+        if purpose == Round::Check && !self.is_listed { Some("is listing its keys") } else { self.failure.as_deref() }
     }
 }
 
 impl Sources {
-    /// The sources of the node `own`. No refresh has begun.
+    /// The sources of the node `own`. No round has begun.
     pub(super) fn new(topology: &Topology, own: NodeNumber) -> Self {
         let (mut by_node, mut shards) = (VecMap::<NodeNumber, Source>::new(), Vec::new());
         let asks_only_itself = is_on(Mutation::PeersAreNotAsked);
@@ -80,59 +103,72 @@ impl Sources {
             shards.push(replicas.to_vec());
         }
         let needed = if asks_only_itself { 1 } else { topology.quorum.stale_limit().into() };
-        Self { by_node, shards, needed, refresh: 0 }
+        Self { by_node, shards, needed, round: 0, purpose: Round::Read }
     }
 
-    pub(super) fn begin_refresh(&mut self) {
-        self.refresh += 1;
+    pub(super) fn begin_round(&mut self, purpose: Round) {
         for source in self.by_node.values_mut() {
+            source.is_listed |= source.is_complete(self.purpose);
             source.unread.append(&mut source.read);
-            (source.target, source.failure) = (None, None);
+            source.target = None;
+            source.failure = None;
         }
+        self.round += 1;
+        self.purpose = purpose;
     }
 
-    /// The sources that should be asked now. They are asked until they are complete, also after the refresh is.
+    /// What the latest round is for.
+    pub(super) fn purpose(&self) -> Round {
+        self.purpose
+    }
+
+    /// The sources that should be asked now. They are asked until they are complete, also after the round is.
     pub(super) fn to_ask(&self) -> impl Iterator<Item = NodeNumber> {
-        let is_due = |source: &Source| source.asked.is_none() && source.failure.is_none() && !source.is_complete();
-        self.by_node.iter().filter(move |(_, source)| self.refresh > 0 && is_due(source)).map(|(node, _)| *node)
+        let is_due = |source: &Source| {
+            source.asked.is_none() && source.failure(self.purpose).is_none() && !source.is_complete(self.purpose)
+        };
+        self.by_node.iter().filter(move |(_, source)| self.round > 0 && is_due(source)).map(|(node, _)| *node)
     }
 
     /// Notes that a source is asked, and returns the cursor and the keys for the question.
     pub(super) fn ask(&mut self, node: NodeNumber) -> (Option<Cursor>, Vec<Bytes>) {
-        let refresh = self.refresh;
+        let Self { round, purpose, .. } = *self;
         let source = self.source(node);
         let (mut keys, mut bytes) = (Vec::new(), 0);
-        while keys.len() < ASKED_KEYS_MAX
+        while purpose == Round::Read
+            && keys.len() < ASKED_KEYS_MAX
             && bytes < ASKED_BYTES_MAX
             && let Some(key) = source.unread.pop_first()
         {
             bytes += key.len();
             keys.push(key);
         }
-        source.asked = Some((refresh, keys.clone()));
+        source.asked = Some((round, keys.clone()));
         (source.cursor, keys)
     }
 
     /// Notes that a source has not answered.
     pub(super) fn take_failure(&mut self, node: NodeNumber, reason: String) {
-        let refresh = self.refresh;
+        let round = self.round;
         let source = self.source(node);
         let (asked_in, keys) = source.asked.take().expect("it was asked");
         source.unread.extend(keys);
-        source.failure = (asked_in == refresh).then_some(reason);
+        source.failure = (asked_in == round).then_some(reason);
     }
 
-    /// Notes an answer. Before the next step, each key that it shows has to be [settled](Self::settle) or [left](Self::leave_unread).
+    /// Notes an answer. Before the next step, each key that it shows has to be [settled](Self::settle),
+    /// [postponed](Self::postpone) or [left](Self::leave_unread).
     pub(super) fn take_answer(&mut self, node: NodeNumber, answer: &Answer, index: &Index) {
-        let refresh = self.refresh;
+        let round = self.round;
         let source = self.source(node);
         let (asked_in, _) = source.asked.take().expect("it was asked");
         if answer.is_new {
             // The source may have deleted some of them, and dropped their tombstones, while it kept no log.
             source.unlisted = index.documents_in(&source.shards);
             source.target = None;
+            source.is_listed = false;
         }
-        if asked_in == refresh || is_on(Mutation::EarlierAnswerCounts) {
+        if asked_in == round || is_on(Mutation::EarlierAnswerCounts) {
             source.target.get_or_insert(answer.end);
         }
         source.cursor = Some(answer.cursor);
@@ -146,6 +182,23 @@ impl Sources {
         }
     }
 
+    /// Notes a write of a transaction that a source has told of, and that is newer than what the index has of its key.
+    pub(super) fn note_unseen(&mut self, node: NodeNumber, key: &[u8], write: TransactionWrite) {
+        self.source(node).unseen.add(key, write);
+    }
+
+    /// Whether a source has told of such a write of this key.
+    pub(super) fn has_unseen(&self, node: NodeNumber, key: &[u8]) -> bool {
+        self.by_node.get(&node).is_some_and(|source| source.unseen.has(key))
+    }
+
+    /// Notes that a strict read has returned this version of a key.
+    pub(super) fn note_read(&mut self, key: &[u8], version: Version) {
+        for source in self.by_node.values_mut() {
+            source.unseen.note_read(key, version);
+        }
+    }
+
     /// Notes that a source has `shown` a version of a key, and that the index agrees with a strict read that has returned `read`.
     /// If these differ, that read must have been made since the latest refresh began.
     pub(super) fn settle(&mut self, node: NodeNumber, key: &[u8], shown: Version, read: Version) {
@@ -153,9 +206,19 @@ impl Sources {
         source.unread.remove(key);
         if shown == read || is_on(Mutation::KeyIsReadOnce) {
             source.read.remove(key);
-        } else {
-            source.read.insert(Bytes::copy_from_slice(key));
+            source.unseen.remove(key);
+            return;
         }
+        source.read.insert(Bytes::copy_from_slice(key));
+        // A listing does not say which of its versions are those of transactions.
+        if !source.is_listed && read < shown {
+            source.unseen.add(key, TransactionWrite { version: shown, is_ballot: false });
+        }
+    }
+
+    /// Leaves a key that a source has shown to the next round that reads.
+    pub(super) fn postpone(&mut self, node: NodeNumber, key: &[u8]) {
+        self.source(node).unread.insert(Bytes::copy_from_slice(key));
     }
 
     /// Notes that the keys of an answer could not be read.
@@ -166,7 +229,7 @@ impl Sources {
     }
 
     pub(super) fn progress(&self) -> Progress<'_> {
-        let are_enough = |counts: fn(&Source) -> bool| {
+        let are_enough = |counts: &dyn Fn(&Source) -> bool| {
             let count =
                 |nodes: &[NodeNumber]| nodes.iter().filter(|node| self.by_node.get(node).is_some_and(counts)).count();
             let in_all = || self.by_node.values().filter(|&source| counts(source)).count();
@@ -174,12 +237,26 @@ impl Sources {
                 .iter()
                 .all(|nodes| self.needed <= if is_on(Mutation::AnyPeerCovers) { in_all() } else { count(nodes) })
         };
-        if are_enough(Source::is_complete) {
+        if are_enough(&|source| source.is_complete(self.purpose)) {
             return Progress::Complete;
         }
-        let failure =
-            self.by_node.iter().find_map(|(node, source)| Some(Progress::Failed(*node, source.failure.as_ref()?)));
-        failure.filter(|_| !are_enough(|source| source.failure.is_none())).unwrap_or(Progress::Running)
+        if are_enough(&|source| source.failure(self.purpose).is_none()) {
+            return Progress::Running;
+        }
+        let mut sources = self.by_node.iter();
+        let failed = sources.find_map(|(node, source)| Some(Progress::Failed(*node, source.failure(self.purpose)?)));
+        failed.unwrap_or(Progress::Running)
+    }
+
+    /// The keys with [missing](super::unseen) writes, as the complete sources know them.
+    pub(super) fn missing_keys(&self, newest_read: Version) -> BTreeSet<Bytes> {
+        let complete = self.by_node.values().filter(|source| source.is_complete(self.purpose));
+        complete.flat_map(|source| source.unseen.missing(newest_read)).cloned().collect()
+    }
+
+    /// The keys with unseen writes of transactions, whether or not these are missing yet.
+    pub(super) fn unseen_keys(&self) -> BTreeSet<Bytes> {
+        self.by_node.values().flat_map(|source| source.unseen.keys()).cloned().collect()
     }
 
     pub(super) fn cursor(&self, node: NodeNumber) -> Option<Cursor> {
@@ -190,7 +267,7 @@ impl Sources {
     pub(super) fn idle_cursors(&self) -> Option<Vec<(NodeNumber, Option<Cursor>)>> {
         let place = |(&node, source): (&NodeNumber, &Source)| match source.failure {
             Some(_) => Some((node, None)),
-            None => (source.is_complete() && source.read.is_empty()).then_some((node, source.cursor)),
+            None => (source.is_complete(Round::Read) && source.read.is_empty()).then_some((node, source.cursor)),
         };
         self.by_node.iter().map(place).collect()
     }

@@ -7,7 +7,7 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::value::wire::Reader;
 use ringkv_base::version::{Hlc, Incarnation, Version};
 use ringkv_search::{Cell, Definition, Page, Partial, Rank, Reduced, Row, Rows, Statistics, Summary, Verb};
-use ringkv_store::{Position, Prefixes};
+use ringkv_store::{Position, Prefixes, TransactionWrite};
 
 use super::definitions::Entry;
 use super::messages::{Answer, Cursor, Description, Failure, Order, Part, Question, Request, Task};
@@ -43,7 +43,8 @@ fn messages_keep_their_bytes() {
         Request::Poll(id),
         Request::Outcome(id, "piece".into(), true),
     ];
-    let answer = Answer { is_new: true, cursor, end: 6, shown: vec![("k".into(), id)], definitions: 7 };
+    let shown = vec![("k".into(), id)];
+    let answer = Answer { is_new: true, cursor, end: 6, shown, definitions: 7, transaction_writes: Vec::new() };
     let cells = vec![Cell::Missing, Cell::Text("t".into())];
     let row = Row { rank, score: 2.0, distance: 0.5, cells, content: vec![("f".into(), "v".into())] };
     let summary = Summary { documents: 1, faults: 2, last_fault: Some(("k".into(), "why".to_owned())) };
@@ -60,6 +61,19 @@ fn messages_keep_their_bytes() {
     let lines = requests.iter().map(line_of).chain(answers.iter().map(line_of)).chain(outcomes.iter().map(line_of));
     let text: String = lines.collect();
     assert!(text == include_str!("../../../../../tests/golden/search.txt"), "the bytes are now:\n{text}");
+}
+
+#[test]
+fn the_writes_of_transactions_follow_the_bytes_of_an_answer_without_them() {
+    let version = Version::of_writer(Hlc(1), 2);
+    let cursor = Cursor { log: version, listed: Position::END, position: 5 };
+    let without =
+        Answer { is_new: false, cursor, end: 5, shown: Vec::new(), definitions: 7, transaction_writes: Vec::new() };
+    let transaction_writes = vec![("k".into(), TransactionWrite { version, is_ballot: true })];
+    let with = Answer { transaction_writes, ..without.clone() };
+    let writes = b"\0\0\0\x01\0\0\0\x01k\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\x01";
+    assert_eq!(with.encode(), [&without.encode()[..], writes].concat());
+    assert_eq!(Answer::decode(with.encode().into()), Some(with));
 }
 
 #[test]
