@@ -170,8 +170,8 @@ impl<'a> StrictReads<'a> {
         (outcomes, changed)
     }
 
-    /// Makes later writes of the keys wait at all nodes, until the result is dropped. If it `awaits_writes`, those that are
-    /// under way get some time to arrive.
+    /// Makes later writes of the keys wait at all nodes, until the result is dropped. If it `awaits_writes`, those that
+    /// are under way get some time to arrive.
     pub async fn claim(&self, awaits_writes: bool) -> impl Send + Sync + use<> {
         let renewed = RenewedClaim::new(self.coordinator, self.coordinator.replica.next_id());
         renewed.claim.set_keys(&mut self.reads.iter().map(|read| &read.key[..]));

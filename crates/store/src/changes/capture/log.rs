@@ -2,7 +2,8 @@
 //!
 //! A position counts the bytes that were ever added. Reading changes nothing, so a request whose reply was lost is simply repeated.
 //!
-//! A write that may belong to a transaction is logged with its version. A search index needs that to show transactions whole.
+//! A write that may belong to a transaction is logged with its version. A search index needs that to show transactions
+//! whole.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ const IS_BALLOT: u32 = 1 << 30;
 pub struct TransactionWrite {
     /// The version that the key got.
     pub version: Version,
-    /// Whether `version` is the ballot of the transaction, which all its other writes have, too. If not, this write settles
-    /// or overtakes a transaction of any earlier ballot, whose own write of the key may never be logged.
+    /// Whether `version` is the ballot of the transaction, which all its other writes have, too. If not, this write
+    /// settles or overtakes a transaction of any earlier ballot, whose own write of the key may never be logged.
     pub is_ballot: bool,
 }
 

@@ -18,10 +18,12 @@ use crate::records::segments::position_of;
 use crate::updates::intents::SharedIntents;
 use crate::{LocalKvStore, Lookup, StoredRecord};
 
-/// How long a reader that needs all slots waits for the lock of one, which a slow script may hold.
+/// How long the beginning of a snapshot waits for the lock of a slot, which a slow script may hold.
 const LOCK_WAIT: Duration = Duration::from_millis(20);
 /// So many times [`CaptureReader::changed_at_once`] catches up with a log before it stops the writers.
 const UNLOCKED_PASSES_MAX: usize = 4;
+/// How long it waits for a lock. That outlasts a large transaction, or a series of these could starve the reader.
+const TRANSACTION_WAIT: Duration = Duration::from_secs(1);
 /// A page of names ends when so many keys were looked at, however few have had the prefixes.
 const VISITED_KEYS_MAX: usize = 8 * BATCH_KEYS;
 
@@ -85,7 +87,7 @@ impl CaptureReader<'_> {
         };
         let mut copies = BTreeMap::new();
         // A step of very many keys is the exception: it unlocks each slot when that is done.
-        let _turn = self.0.many_keys_turn.try_lock_for(LOCK_WAIT)?;
+        let _turn = self.0.many_keys_turn.try_lock_for(TRANSACTION_WAIT)?;
 
         // If nothing was logged while the last keys were read, each key has been read since its last change.
         for _ in 0..UNLOCKED_PASSES_MAX {
@@ -100,7 +102,8 @@ impl CaptureReader<'_> {
         }
 
         // Other threads write without a pause, so they have to wait for the last few keys.
-        let tables: Vec<_> = self.0.slots.iter().map(|cell| cell.0.try_lock_for(LOCK_WAIT)).collect::<Option<_>>()?;
+        let tables: Vec<_> =
+            self.0.slots.iter().map(|cell| cell.0.try_lock_for(TRANSACTION_WAIT)).collect::<Option<_>>()?;
         for key in take_logged()? {
             let copied = copy(tables[Slot::of_key(&key).as_usize()].look_up_without_use(self.0.hashed(&key), now));
             copies.insert(key, copied);
