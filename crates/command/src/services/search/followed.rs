@@ -47,7 +47,8 @@ pub(super) struct State {
 /// The end of a complete refresh.
 #[derive(Clone)]
 pub(super) struct Refreshed {
-    /// The index as the refresh has left it, with only whole transactions. It stays so until all its searches have dropped this.
+    /// The index as the refresh has left it, with only whole transactions. It stays so until all its searches have
+    /// dropped this.
     pub(super) index: Arc<OwnedRwLockReadGuard<Index>>,
     /// The epoch whose shards the index has.
     pub(super) epoch: u64,

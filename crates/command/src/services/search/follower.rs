@@ -1,7 +1,7 @@
 //! The task that keeps one index up to date. It carries out what `sources.rs` decides.
 //!
-//! A *refresh* begins with a round of questions in which the follower reads what has changed. If searches wait for it, it goes on
-//! until the index is [whole](super::unseen), and gives them the index in that state.
+//! A *refresh* begins with a round of questions in which the follower reads what has changed. If searches wait for it,
+//! it goes on until the index is [whole](super::unseen), and gives them the index in that state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +120,8 @@ struct Follower {
     running: Option<Refresh>,
     /// The newest version that was read since the index was last known to be whole; `None` while it still is.
     newest_read: Option<Version>,
-    /// Whether the index or `newest_read` has changed since the latest round began. Its answers may then lack missing writes.
+    /// Whether the index or `newest_read` has changed since the latest round began. Its answers may then lack missing
+    /// writes.
     has_changed_in_round: bool,
     began_at: Option<Instant>,
     has_other_definitions: bool,
@@ -354,12 +355,25 @@ impl Follower {
         self.take(own, answer).await;
     }
 
-    /// Reads the keys that a source has shown, unless the index agrees with them already, or the round only checks.
+    /// Takes what a source has answered, and notes the writes of transactions that the index lacks afterwards.
     async fn take(&mut self, node: NodeNumber, answer: Result<Answer, String>) {
         let answer = match answer {
             Ok(answer) => answer,
             Err(reason) => return self.sources.take_failure(node, reason),
         };
+        self.read_shown(node, &answer).await;
+        let index = self.followed.read().await;
+        for &(position, write) in &answer.transaction_writes {
+            let (key, _) = &answer.shown[position];
+            let read = index.find(key).map(|(_, version, _)| version).or_else(|| self.absent.get(key).copied());
+            if read < Some(write.version) {
+                self.sources.note_unseen(node, key, write);
+            }
+        }
+    }
+
+    /// Reads the keys that a source has shown, unless the index agrees with them already, or the round only checks.
+    async fn read_shown(&mut self, node: NodeNumber, answer: &Answer) {
         self.has_other_definitions |= answer.definitions != self.indexes.digest();
         if self.absent.len() * self.indexes.count() > ABSENT_KEYS_MAX {
             self.absent = HashMap::default();
@@ -367,13 +381,12 @@ impl Follower {
         let (mut unread, mut copies) = (Vec::new(), Vec::<StoredRecord>::new());
         {
             let index = self.followed.read().await;
-            self.sources.take_answer(node, &answer, &index);
-            for (key, write) in &answer.transaction_writes {
-                if self.version_read(&index, key) < Some(write.version) {
-                    self.sources.note_unseen(node, key, *write);
-                }
+            self.sources.take_answer(node, answer, &index);
+            let mut written = vec![Version::default(); answer.shown.len()];
+            for &(position, write) in &answer.transaction_writes {
+                written[position] = written[position].max(write.version);
             }
-            for (key, shown) in &answer.shown {
+            for ((key, shown), written) in answer.shown.iter().zip(written) {
                 match index.find(key) {
                     Some((_, version, is_copy)) if version == *shown => {
                         let is_own_now = is_copy && node == self.replica.number;
@@ -382,7 +395,10 @@ impl Follower {
                         );
                         self.sources.settle(node, key, *shown, version);
                     }
+                    // An absent key is read again if a transaction may have made it since, even if it is gone once
+                    // more.
                     _ if let Some(&read) = self.absent.get(key)
+                        && written <= read
                         && !self.sources.has_unseen(node, key) =>
                     {
                         self.sources.settle(node, key, *shown, read);
@@ -401,7 +417,7 @@ impl Follower {
         }
         let keys: Vec<Bytes> = unread.iter().map(|(key, _)| key.clone()).collect();
         if let Err(error) = self.read_in_pieces(&keys).await {
-            return self.sources.leave_unread(node, &answer, error.to_string());
+            return self.sources.leave_unread(node, answer, error.to_string());
         }
         if self.dropped_bytes.is_some() {
             return;
@@ -412,11 +428,6 @@ impl Follower {
             let read = index.find(&key).map_or_else(absent, |(_, version, _)| version);
             self.sources.settle(node, &key, shown, read);
         }
-    }
-
-    /// The version with which a key was last read, if that is still known.
-    fn version_read(&self, index: &Index, key: &[u8]) -> Option<Version> {
-        index.find(key).map(|(_, version, _)| version).or_else(|| self.absent.get(key).copied())
     }
 
     /// As [`Self::read`], no faster than an eviction makes room.
@@ -452,7 +463,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Makes the index agree with what was read, or drops it if it does not fit. The time counts as `not_before` at least.
+    /// Makes the index agree with what was read, or drops it if it does not fit. The time counts as `not_before` at
+    /// least.
     async fn put(&mut self, found: Vec<Found>, not_before: UnixMs) {
         let now = self.replica.wall.now().max(not_before);
         self.judged_at = self.judged_at.max(now);
@@ -510,7 +522,8 @@ impl Follower {
         result
     }
 
-    /// If the latest round is complete or cannot be, ends the running refresh or begins its next round. Returns whether it has.
+    /// If the latest round is complete or cannot be, ends the running refresh or begins its next round. Returns whether
+    /// it has.
     async fn conclude(&mut self) -> bool {
         if self.dropped_bytes.is_some() {
             return true;
@@ -539,8 +552,8 @@ impl Follower {
         true
     }
 
-    /// After a complete round, takes the next step toward an index with only whole transactions. Returns the round that has to
-    /// follow; `None` if the index is whole, or no search waits for that.
+    /// After a complete round, takes the next step toward an index with only whole transactions. Returns the round that
+    /// has to follow; `None` if the index is whole, or no search waits for that.
     async fn make_whole(&mut self) -> Result<Option<Round>, QuorumError> {
         let (Some(refresh), Some(newest_read)) = (&mut self.running, self.newest_read) else { return Ok(None) };
         refresh.waiters.retain(|waiter| !waiter.is_closed());
@@ -558,8 +571,8 @@ impl Follower {
         }
         let missing = Vec::from_iter(self.sources.missing_keys(newest_read));
 
-        // A missing key may have changed again, and then brings a part of a later transaction. Where writers keep doing that,
-        // the keys that they write are claimed. They soon wait for one of these, and the refresh catches up.
+        // A missing key may have changed again, and then brings a part of a later transaction. Where writers keep doing
+        // that, the keys that they write are claimed. They soon wait for one of these, and the refresh catches up.
         if !missing.is_empty() && refresh.missing_reads >= UNCLAIMED_READS_MAX {
             refresh.claims.push(claim(&self.indexes.coordinator, self.sources.unseen_keys()).await);
         }
@@ -571,7 +584,8 @@ impl Follower {
             return Ok(Some(Round::Check));
         }
 
-        // A write that these reads have not returned was not decided before them, so no earlier read has brought its transaction.
+        // A write that these reads have not returned was not decided before them, so no earlier read has brought its
+        // transaction.
         self.newest_read = None;
         Ok(None)
     }

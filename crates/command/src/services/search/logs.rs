@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
@@ -14,7 +15,7 @@ use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::{Incarnation, Version};
 use ringkv_cluster::replica::{Charge, Replica};
 use ringkv_peer::Release;
-use ringkv_store::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, Position, Prefixes};
+use ringkv_store::{BATCH_KEY_BYTES, BATCH_KEYS, Capture, CaptureReader, Position, Prefixes, TransactionWrite};
 use tokio::time::Instant;
 
 use super::listings::Listings;
@@ -80,7 +81,7 @@ impl Logs {
         let is_shared =
             |slot| [from, replica.number].iter().all(|node| shards.replicas(shards.of_slot(slot)).contains(node));
         let mut changed = Vec::new();
-        let mut transaction_writes = Vec::new();
+        let mut writes = Vec::new();
         self.busy.lock().remove(&question.reader);
         let divisor = if self.busy.lock().len() < BUSY_FOLLOWERS_MAX { 1 } else { SMALL_BATCH_DIVISOR };
         if is_on(Mutation::NewSourceListsNothing) {
@@ -94,8 +95,7 @@ impl Logs {
             changed = batch.keys;
             cursor.position = batch.end;
             if from == replica.number || replica.peer_has(from, Release::V0_7) {
-                transaction_writes = batch.transaction_writes;
-                transaction_writes.retain(|(key, _)| is_shared(Slot::of_key(key)));
+                writes = batch.transaction_writes;
             }
         }
         let key_bytes: usize = changed.iter().map(Bytes::len).sum();
@@ -109,7 +109,8 @@ impl Logs {
             let slot = Slot::of_key(&key);
             is_shared(slot).then(|| (store.version_of(slot, &key), key)).map(|(version, key)| (key, version))
         };
-        let shown = question.keys.iter().cloned().chain(changed).filter_map(with_version).collect();
+        let shown: Vec<_> = question.keys.iter().cloned().chain(changed).filter_map(with_version).collect();
+        let transaction_writes = by_positions(&writes, &shown);
         match check(replica, question.epoch)? == began_in && !capture.is_lost() {
             true => Ok(Answer { is_new, cursor, end, shown, definitions, transaction_writes }),
             false => Err("has lost the changed keys".to_owned()),
@@ -230,6 +231,15 @@ impl Logs {
             (Arc::clone(capture), cursor, log.end())
         })
     }
+}
+
+/// Those of these writes whose keys are shown, with the positions of the keys in place of their names.
+fn by_positions(writes: &[(Bytes, TransactionWrite)], shown: &[(Bytes, Version)]) -> Vec<(usize, TransactionWrite)> {
+    if writes.is_empty() {
+        return Vec::new();
+    }
+    let positions: HashMap<&Bytes, usize> = shown.iter().map(|(key, _)| key).zip(0..).collect();
+    writes.iter().filter_map(|(key, write)| Some((*positions.get(key)?, *write))).collect()
 }
 
 /// The epoch and the incarnation of this node, if it is a source for a follower of `epoch`.

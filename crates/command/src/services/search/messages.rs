@@ -65,8 +65,9 @@ pub(super) struct Answer {
     pub(super) shown: Vec<(Bytes, Version)>,
     /// The digest of the source's definitions.
     pub(super) definitions: u64,
-    /// The writes of transactions in the part of the log that this answer covers. A node of 0.6.0 neither sends nor gets them.
-    pub(super) transaction_writes: Vec<(Bytes, TransactionWrite)>,
+    /// The writes of transactions in the part of the log that this answer covers, each with the position of its key in
+    /// `shown`. A node of 0.6.0 neither sends nor gets them.
+    pub(super) transaction_writes: Vec<(usize, TransactionWrite)>,
 }
 
 /// What the client's node wants of a searcher.
@@ -143,7 +144,8 @@ wire_enum!(Part: 0 => Description(description), 1 => Statistics(statistics), 2 =
 wire_struct!(Description: summary, percent);
 wire_enum!(Failure: 0 => Refused(text), 1 => Outdated, 2 => Building, 3 => Unavailable(reason));
 
-/// An answer ends its message. So one without writes of transactions simply ends earlier, which is the form that 0.6.0 knows.
+/// An answer ends its message. So one without writes of transactions simply ends earlier, which is the form that 0.6.0
+/// knows.
 impl Wire for Answer {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_new.put(out);
@@ -157,14 +159,15 @@ impl Wire for Answer {
     }
 
     fn take(input: &mut Bytes) -> Option<Self> {
-        Some(Self {
+        let answer = Self {
             is_new: Wire::take(input)?,
             cursor: Wire::take(input)?,
             end: Wire::take(input)?,
             shown: Wire::take(input)?,
             definitions: Wire::take(input)?,
             transaction_writes: if input.is_empty() { Vec::new() } else { Wire::take(input)? },
-        })
+        };
+        answer.transaction_writes.iter().all(|&(position, _)| position < answer.shown.len()).then_some(answer)
     }
 }
 

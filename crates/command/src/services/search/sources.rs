@@ -1,8 +1,9 @@
-//! What a follower knows of its sources, and when a round of questions is complete: a plain state machine without links or clocks.
+//! What a follower knows of its sources, and when a round of questions is complete: a plain state machine without links
+//! or clocks.
 //!
-//! A key is *open* for a source from when that has told of it, until it has shown exactly the version that a strict read has returned.
-//! A source is *complete* in a round when it has told all that it had logged when first asked in it. Unless the round only
-//! [checks](Round::Check), all its open keys have to be read in it, too.
+//! A key is *open* for a source from when that has told of it, until it has shown exactly the version that a strict
+//! read has returned. A source is *complete* in a round when it has told all that it had logged when first asked in it.
+//! Unless the round only [checks](Round::Check), all its open keys have to be read in it, too.
 
 use std::collections::BTreeSet;
 
@@ -40,8 +41,8 @@ pub(super) struct Sources {
 pub(super) enum Round {
     /// The follower reads each key that a source shows. Afterwards the index has all writes from before the round.
     Read,
-    /// The follower only learns which writes of transactions the index lacks. It reads nothing, since any read could bring a
-    /// part of a further transaction.
+    /// The follower only learns which writes of transactions the index lacks. It reads nothing, since any read could
+    /// bring a part of a further transaction.
     Check,
 }
 
@@ -183,8 +184,12 @@ impl Sources {
     }
 
     /// Notes a write of a transaction that a source has told of, and that is newer than what the index has of its key.
+    /// If the key is no longer open, the source has reverted that write or lost all trace of it.
     pub(super) fn note_unseen(&mut self, node: NodeNumber, key: &[u8], write: TransactionWrite) {
-        self.source(node).unseen.add(key, write);
+        let source = self.source(node);
+        if source.read.contains(key) || source.unread.contains(key) {
+            source.unseen.add(key, write);
+        }
     }
 
     /// Whether a source has told of such a write of this key.

@@ -67,13 +67,15 @@ fn messages_keep_their_bytes() {
 fn the_writes_of_transactions_follow_the_bytes_of_an_answer_without_them() {
     let version = Version::of_writer(Hlc(1), 2);
     let cursor = Cursor { log: version, listed: Position::END, position: 5 };
-    let without =
-        Answer { is_new: false, cursor, end: 5, shown: Vec::new(), definitions: 7, transaction_writes: Vec::new() };
-    let transaction_writes = vec![("k".into(), TransactionWrite { version, is_ballot: true })];
-    let with = Answer { transaction_writes, ..without.clone() };
-    let writes = b"\0\0\0\x01\0\0\0\x01k\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\x01";
-    assert_eq!(with.encode(), [&without.encode()[..], writes].concat());
-    assert_eq!(Answer::decode(with.encode().into()), Some(with));
+    let shown = vec![("k".into(), version)];
+    let without = Answer { is_new: false, cursor, end: 5, shown, definitions: 7, transaction_writes: Vec::new() };
+    let write = TransactionWrite { version, is_ballot: true };
+    let with = |position| Answer { transaction_writes: vec![(position, write)], ..without.clone() };
+    let added = ["00000001", "0000000000000000", "00000000000000010000000000000002", "01"].concat();
+    let digits: Vec<String> = with(0).encode().iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(digits.concat(), format!("{}{added}", line_of(&without).trim_end()));
+    assert_eq!(Answer::decode(with(0).encode().into()), Some(with(0)));
+    assert_eq!(Answer::decode(with(1).encode().into()), None);
 }
 
 #[test]

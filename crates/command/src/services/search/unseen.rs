@@ -1,13 +1,14 @@
-//! The writes of transactions that one source has told of and the index lacks. They decide whether the index is *whole*:
-//! whether it has all writes of each transaction of which it has any.
+//! The writes of transactions that one source has told of and the index lacks. They decide whether the index is
+//! *whole*: whether it has all writes of each transaction of which it has any.
 //!
-//! A follower reads its keys at different times, so it may read one key before a transaction and another after it. To read
-//! until no key changes would never end under steady writes. But all writes of a transaction have its ballot as their version,
-//! and a key's versions only rise. So an index can show a part only of transactions whose ballots are at most the newest
-//! version that it has read. Their unseen writes are *missing*, and all later ones can wait for the next search.
+//! A follower reads its keys at different times, so it may read one key before a transaction and another after it. To
+//! read until no key changes would never end under steady writes. But all writes of a transaction have its ballot as
+//! their version, and a key's versions only rise. So an index can show a part only of transactions whose ballots are at
+//! most the newest version that it has read. Their unseen writes are *missing*, and all later ones can wait for the
+//! next search.
 //!
-//! A strict read returns a write only when W replicas have stored all writes that its transaction makes in that shard. So
-//! N - W + 1 sources that are asked after the last read tell of each missing write.
+//! A strict read returns a write only when W replicas have stored all writes that its transaction makes in that shard.
+//! So N - W + 1 sources that are asked after the last read tell of each missing write.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,8 @@ impl UnseenWrites {
         }
     }
 
-    /// Forgets the writes of a key, because the source no longer has them: they were reverted, or deleted without a trace.
+    /// Forgets the writes of a key, because the source no longer has them: they were reverted, or deleted without a
+    /// trace.
     pub(super) fn remove(&mut self, key: &[u8]) {
         self.0.remove(key);
     }
