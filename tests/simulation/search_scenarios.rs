@@ -1,19 +1,28 @@
-//! Fixed scenarios for the rules by which a search sees every acknowledged write (docs/internals/search.md).
+//! Fixed scenarios for the rules by which a search sees every acknowledged write, and whole transactions
+//! (docs/internals/search.md).
 
-use std::sync::Arc;
+use std::cell::Cell;
+use std::sync::{Arc, Mutex};
 
 use ringkv::mutation::Mutation;
 use ringkv::record::Record;
 use ringkv::store::NewValue;
 use ringkv::value::Hash;
 use ringkv::version::Version;
+use tokio::task::JoinSet;
 
 use crate::ledger_scenarios::steps::{majorities, mute, reply, send, start, unlink};
 use crate::support::cluster::members::join;
 use crate::support::cluster::{ClientReply, Setup, TestCluster, slot};
+use crate::support::rng::SeededRng;
 
 const SEARCH: &str = "FT.SEARCH all * NOCONTENT LIMIT 0 10000";
 const NOTHING: [&str; 0] = [];
+const SUM: &str = "FT.AGGREGATE all * GROUPBY 0 REDUCE SUM 1 @v AS sum";
+/// How long a message takes between the nodes of a [`Load`].
+const DELAY_MS: u64 = 2;
+/// How long the clients of a [`Load`] go on.
+const LOAD_MS: u64 = 600;
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -31,6 +40,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ShardsAreNotFiltered | Mutation::FailedSearcherIsLeftOut => each_key_is_found_once_while_a_node_dies,
         Mutation::ExpiredDocumentStays => a_document_leaves_the_results_when_it_expires,
         Mutation::DefinitionsChangeAtOnce => changes_of_definitions_at_several_nodes_have_one_order,
+        Mutation::SearchSeesPartOfTransaction => searches_see_whole_transfers_and_neither_side_starves,
         _ => return None,
     })
 }
@@ -301,5 +311,155 @@ async fn a_node_that_dies_in_its_turn_keeps_no_other_from_changing_a_definition(
         assert_eq!(cluster.call(other, "FT.ALTER all SCHEMA ADD b TAG").await, ClientReply::value("+OK"));
         cluster.sleep_ms(1000).await;
         assert_eq!(cluster.call(third, "FT.TAGVALS all b").await, ClientReply::value("*0"));
+    }
+}
+
+/// Clients that write at each running node, while others search the sum of all documents.
+#[derive(Default, Debug)]
+struct Load {
+    /// The sum that each search has found.
+    sums: Vec<String>,
+    longest_search_ms: u64,
+    writes: usize,
+    longest_write_ms: u64,
+}
+
+impl Load {
+    /// Each writer sends the commands that `draw` returns, again and again.
+    async fn run(
+        cluster: &Arc<TestCluster>,
+        draw: impl Fn(&mut SeededRng) -> Vec<String> + Copy + Send + 'static,
+    ) -> Self {
+        let nodes = cluster.running();
+        for &node in &nodes {
+            cluster.delay(node, &nodes, DELAY_MS);
+        }
+        let end_ms = cluster.elapsed_ms() + LOAD_MS;
+        let load = Arc::new(Mutex::new(Self::default()));
+        let mut clients = JoinSet::new();
+        for (seed, node) in (0..6).zip(nodes.iter().copied().cycle()) {
+            let (cluster, load) = (Arc::clone(cluster), Arc::clone(&load));
+            let is_writer = seed < 4;
+            clients.spawn(async move {
+                let mut client = cluster.connect(node);
+                let mut rng = SeededRng::new(seed);
+                while cluster.elapsed_ms() < end_ms {
+                    let commands = if is_writer { draw(&mut rng) } else { vec![SUM.to_owned()] };
+                    let sent_ms = cluster.elapsed_ms();
+                    let reply = client.pipeline(&commands).await.pop().flatten().unwrap();
+                    assert!(!reply.starts_with('-'), "{reply}");
+                    load.lock().unwrap().note(is_writer, &reply, cluster.elapsed_ms() - sent_ms);
+                    cluster.sleep_ms(1).await;
+                }
+            });
+        }
+        clients.join_all().await;
+        std::mem::take(&mut *load.lock().unwrap())
+    }
+
+    fn note(&mut self, is_write: bool, reply: &str, took_ms: u64) {
+        if is_write {
+            self.writes += 1;
+            self.longest_write_ms = self.longest_write_ms.max(took_ms);
+        } else {
+            self.sums.push(reply.lines().last().unwrap().to_owned());
+            self.longest_search_ms = self.longest_search_ms.max(took_ms);
+        }
+    }
+
+    fn assert_sums_are_zero(&self, case: &str) {
+        assert!(!self.sums.is_empty() && self.sums.iter().all(|sum| sum == "0"), "{case}: {self:?}");
+    }
+}
+
+/// A transaction that moves an amount between two accounts of one slot.
+fn transfer(from: usize, to: usize, amount: u64) -> Vec<String> {
+    let (take, give) = (format!("HINCRBY {{k}}{from} v -{amount}"), format!("HINCRBY {{k}}{to} v {amount}"));
+    vec!["MULTI".to_owned(), take, give, "EXEC".to_owned()]
+}
+
+/// A cluster with the index and one empty account.
+async fn bank(setup: Setup) -> Arc<TestCluster> {
+    let cluster = setup.start().await;
+    assert_eq!(cluster.call(0, "HSET {k}0 v 0").await, ClientReply::value(":1"));
+    create_index(&cluster).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn searches_see_whole_transfers_and_neither_side_starves() {
+    for (nodes, is_one_down) in [(3, false), (3, true), (5, false)] {
+        for accounts in [3, 20, 1000] {
+            let cluster = bank(Setup::new(nodes, (3, 2, 2))).await;
+            if is_one_down {
+                cluster.crash(0);
+                cluster.sleep_ms(100).await;
+            }
+            let draw = move |rng: &mut SeededRng| transfer(rng.index(accounts), rng.index(accounts), rng.within(1..99));
+            let load = Load::run(&cluster, draw).await;
+            let case = format!("{nodes} nodes, one down: {is_one_down}, {accounts} accounts");
+            load.assert_sums_are_zero(&case);
+            assert!(load.longest_search_ms.max(load.longest_write_ms) < LOAD_MS / 3, "{case}: {load:?}");
+        }
+    }
+}
+
+/// No key stays unchanged for long and no round is without new keys, so the index never equals a store.
+#[tokio::test(start_paused = true)]
+async fn a_search_ends_although_each_transaction_writes_a_busy_key_and_a_new_one() {
+    let cluster = bank(Setup::new(3, (3, 2, 2))).await;
+    let load = Load::run(&cluster, |rng| transfer(0, rng.index(1 << 30), 1)).await;
+    load.assert_sums_are_zero("new accounts");
+    assert!(load.longest_search_ms < LOAD_MS / 3, "{load:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_of_single_keys_prolong_no_refresh() {
+    let cluster = bank(Setup::new(3, (3, 2, 2))).await;
+    let load = Load::run(&cluster, |rng| vec![format!("HINCRBY {{k}}{} v 1", rng.index(20))]).await;
+    // A search waits for the running refresh and for its own. Each takes three round trips, or four if replicas differ.
+    assert!(load.longest_search_ms <= 8 * 2 * DELAY_MS, "{load:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn searches_see_whole_transactions_of_thousands_of_keys() {
+    const ACCOUNTS: usize = 2500;
+    for setup in [Setup::new(1, (1, 1, 1)), Setup::new(3, (3, 2, 2))] {
+        let cluster = bank(setup).await;
+        let nodes = cluster.running();
+        for &node in &nodes {
+            cluster.delay(node, &nodes, DELAY_MS);
+        }
+        let has_ended = Cell::new(false);
+        let pay_all = async {
+            let mut client = cluster.connect(0);
+            for _ in 0..4 {
+                let payments = (1..=ACCOUNTS).map(|account| format!("HINCRBY account{account} v 1"));
+                let reply = client.transaction(payments.chain([format!("HINCRBY {{k}}0 v -{ACCOUNTS}")])).await;
+                assert!(matches!(reply, ClientReply::Value(Some(_))), "{reply:?}");
+            }
+            has_ended.set(true);
+        };
+        let add_up = async {
+            let mut client = cluster.connect(nodes[nodes.len() - 1]);
+            while !has_ended.get() {
+                let reply = client.last_reply(&[SUM]).await;
+                assert!(reply.ends_with("\r\n0"), "{} nodes: {reply}", nodes.len());
+            }
+        };
+        tokio::join!(pay_all, add_up);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn searches_and_transfers_go_on_beside_a_node_of_the_previous_release() {
+    let cluster = bank(Setup::new(3, (3, 2, 2))).await;
+    cluster.set_old_release(1, true);
+    cluster.start(1);
+    cluster.until_in_sync().await;
+    let load = Load::run(&cluster, |rng| transfer(rng.index(20), rng.index(20), 1)).await;
+    assert!(load.longest_search_ms.max(load.longest_write_ms) < LOAD_MS / 3, "{load:?}");
+    for node in cluster.indices() {
+        assert!(cluster.connect(node).last_reply(&[SUM]).await.ends_with("\r\n0"));
     }
 }

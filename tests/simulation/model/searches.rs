@@ -2,6 +2,9 @@
 //! linearizable. After the last fault, the searches at all nodes are compared with a plain scan.
 //!
 //! Meanwhile connections add fields to the index. Further documents expire at a time that only a clock which is ahead has reached.
+//!
+//! Other connections move amounts between accounts of one shard, which have an index of their own. Each search of these
+//! has to find that their sum is zero.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,6 +27,12 @@ const EXPIRING_KEYS: [&str; 4] = ["d:e0", "d:e1", "d:e2", "d:e3"];
 /// They expire so long after the beginning, which is after the end of a run.
 const EXPIRY_MS: i64 = 100_000;
 const CHECKS_MS_MAX: u64 = 30_000;
+/// Few accounts are written all the time, and many are mostly new.
+const ACCOUNT_COUNTS: [usize; 3] = [2, 5, 30];
+const REQUESTS_PER_BANKER: usize = 12;
+/// It moves all of the first account to the second, and deletes the first.
+const CLOSE_ACCOUNT: &str = "local amount = redis.call('HGET', KEYS[1], 'amount') or 0; redis.call('DEL', KEYS[1]); \
+    redis.call('HSET', KEYS[2], 'trial', ARGV[1]); return redis.call('HINCRBY', KEYS[2], 'amount', amount)";
 
 /// The values of documents, by their keys.
 type Documents = BTreeMap<String, String>;
@@ -41,6 +50,8 @@ struct SearchTrial {
     number: usize,
     has_json: bool,
     keys: Vec<String>,
+    /// The keys between which amounts are moved. They have the same replicas.
+    accounts: Vec<String>,
     history: History,
     /// The fields that FT.ALTER was to add, with its replies.
     added: Mutex<Vec<(String, ClientReply)>>,
@@ -57,6 +68,8 @@ impl Searches {
             false => "FT.CREATE all PREFIX 1 d: SCHEMA trial NUMERIC v NUMERIC",
         };
         assert_eq!(cluster.call(0, command).await, ClientReply::value("+OK"));
+        let command = "FT.CREATE accounts PREFIX 1 a: SCHEMA trial NUMERIC";
+        assert_eq!(cluster.call(0, command).await, ClientReply::value("+OK"));
         for key in EXPIRING_KEYS {
             let write = if self.has_json { format!("JSON.SET {key} . [-1,0]") } else { format!("HSET {key} v 0") };
             let replies = cluster.call_all(0, &[write, format!("PEXPIREAT {key} {}", EPOCH_MS + EXPIRY_MS)]).await;
@@ -70,6 +83,7 @@ impl Searches {
             number: self.next_number.fetch_add(1, Ordering::Relaxed),
             has_json: self.has_json,
             keys: (0..KEYS_PER_TRIAL).map(|key| format!("d:{}:{key}", trial.name)).collect(),
+            accounts: (0..rng.pick(&ACCOUNT_COUNTS)).map(|key| format!("a:{{{}}}:{key}", trial.name)).collect(),
             history: History::default(),
             added: Mutex::default(),
         });
@@ -80,11 +94,15 @@ impl Searches {
             let Some(connection) = trial.trial.connect(node).await else { break };
             tasks.spawn(Arc::clone(&trial).send(connection, (client, node), rng.fork()));
         }
+        for _ in 0..rng.pick(&[0, 2, 4]) {
+            let Some(connection) = trial.trial.connect_anywhere(rng).await else { break };
+            tasks.spawn(Arc::clone(&trial).bank(connection, rng.fork()));
+        }
         tasks.join_all().await;
         Some(())
     }
 
-    /// Checks all trials, and drops the index.
+    /// Checks all trials, and drops the indexes.
     pub(super) async fn check(&self, cluster: &TestCluster) -> Result<(), Violation> {
         let trials = std::mem::take(&mut *self.trials.lock().unwrap());
         delete_those_expired_early(cluster).await;
@@ -114,7 +132,9 @@ impl Searches {
             trial.record_final_reads(0, &scanned).await;
             trial.check()?;
         }
-        assert_eq!(cluster.call(cluster.running()[0], "FT.DROPINDEX all").await, ClientReply::value("+OK"));
+        for command in ["FT.DROPINDEX all", "FT.DROPINDEX accounts"] {
+            assert_eq!(cluster.call(cluster.running()[0], command).await, ClientReply::value("+OK"));
+        }
         Ok(())
     }
 
@@ -171,6 +191,62 @@ impl SearchTrial {
                 }
             };
             self.history.record((client, node), key, Action::Write(value), write).await;
+        }
+    }
+
+    /// Moves amounts between the accounts, and checks their sum.
+    async fn bank(self: Arc<Self>, mut connection: Connection, mut rng: SeededRng) {
+        let pause_ms_max = rng.pick(&[1, 4, 20]);
+        let search_percent = rng.pick(&[10, 50, 90]);
+        for _ in 0..REQUESTS_PER_BANKER {
+            tokio::time::sleep(rng.millis(0..pause_ms_max)).await;
+            if rng.happens(search_percent) {
+                self.check_sum(&mut connection).await;
+            } else {
+                self.transfer(&mut connection, &mut rng).await;
+            }
+        }
+    }
+
+    /// Sends a transaction that keeps the sum of the accounts, whether or not it takes effect.
+    async fn transfer(&self, connection: &mut Connection, rng: &mut SeededRng) {
+        let first = rng.index(self.accounts.len());
+        let second = (first + 1 + rng.index(self.accounts.len() - 1)) % self.accounts.len();
+        let (from, to) = (&self.accounts[first], &self.accounts[second]);
+        if rng.happens(30) {
+            self.call(connection, &format!("EVAL \"{CLOSE_ACCOUNT}\" 2 {from} {to} {}", self.number)).await;
+            return;
+        }
+        let amount = rng.within(1..1000);
+        let mut commands = vec![
+            "MULTI".to_owned(),
+            format!("HSET {from} trial {}", self.number),
+            format!("HSET {to} trial {}", self.number),
+            format!("HINCRBY {from} amount -{amount}"),
+            format!("HINCRBY {to} amount {amount}"),
+        ];
+        if rng.happens(20) {
+            // This key may have other replicas, which makes the transaction a distributed one.
+            commands.push(format!("INCR transfers:{}", self.number));
+        }
+        for command in commands {
+            if !matches!(self.call(connection, &command).await, ClientReply::Value(_)) {
+                self.call(connection, "DISCARD").await;
+                return;
+            }
+        }
+        self.call(connection, "EXEC").await;
+    }
+
+    async fn check_sum(&self, connection: &mut Connection) {
+        let command = format!("FT.SEARCH accounts \"@trial:[{0} {0}]\" RETURN 1 amount LIMIT 0 100", self.number);
+        let ClientReply::Value(Some(reply)) = self.call(connection, &command).await else { return };
+        let Ok(found) = documents_in(&reply) else {
+            return self.trial.fail("a search has a wrong count, or a key twice", &reply);
+        };
+        let sum: i64 = found.values().map(|amount| amount.parse::<i64>().unwrap()).sum();
+        if sum != 0 && !self.trial.environment().evicts {
+            self.trial.fail("a search sees a part of a transaction", &format!("{connection} has found {found:?}"));
         }
     }
 
