@@ -227,7 +227,7 @@ impl Session {
             let invocation = Invocation { request: &request, slot, resume_at };
             let flow = ringkv_command::dispatch(server, &self.client, state, invocation, now, &mut self.batch);
             match flow {
-                Flow::Next | Flow::Yield => {
+                Flow::Next | Flow::EndBatch => {
                     self.batch.timer.track_longest(self.requests.position(), request.frame_len());
                 }
                 Flow::Tentative => self.batch.place_tentative(self.requests.position(), served),

@@ -47,7 +47,7 @@ pub enum Flow {
     /// taken back, and dispatched again.
     Tentative,
     /// Ends the batch after this command, so that other clients are served before the next one.
-    Yield,
+    EndBatch,
     /// Ends the batch. The next one continues this command at the given argument.
     Resume(usize),
     /// Ends the batch. The next one dispatches this command again, because it has to see the effects of the commands

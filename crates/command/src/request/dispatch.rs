@@ -227,7 +227,7 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
         if audit::is_logged(spec.id) && flow != Flow::Barrier {
             audit::log_command(client, spec, request);
         }
-        Ok(if flow == Flow::Next && spec.is_slow() { Flow::Yield } else { flow })
+        Ok(if flow == Flow::Next && spec.is_slow() { Flow::EndBatch } else { flow })
     });
     let batch = &mut *context.batch;
     if is_monitored && is_first_part && flow != Flow::Barrier {
@@ -250,7 +250,7 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
         }
         None => {}
     }
-    if flow == Flow::Next && batch.timer.ends_turn(elapsed) { Flow::Yield } else { flow }
+    if flow == Flow::Next && batch.timer.ends_turn(elapsed) { Flow::EndBatch } else { flow }
 }
 
 /// Records the time of a command that was timed individually or is not finished yet. Returns the time of a finished one
@@ -262,7 +262,7 @@ fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch)
             batch.timer.discard_last();
         }
         Flow::Resume(_) => batch.timer.suspend(elapsed.unwrap_or_default()),
-        Flow::Next | Flow::Tentative | Flow::Yield | Flow::Close => {
+        Flow::Next | Flow::Tentative | Flow::EndBatch | Flow::Close => {
             return elapsed.map(|own| batch.timer.end_timed(own));
         }
     }
@@ -515,7 +515,7 @@ mod tests {
         for request in
             ["INFO", "COMMAND", "COMMAND DOCS", "CONFIG GET *", "CLIENT LIST", "CLUSTER SLOTS", "CLUSTER NODES"]
         {
-            assert_eq!(bench.ask_with_flow(request).1, Flow::Yield, "{request}");
+            assert_eq!(bench.ask_with_flow(request).1, Flow::EndBatch, "{request}");
         }
         for request in ["PING", "ECHO x", "SELECT 0", "HELLO 3", "TIME"] {
             assert_eq!(bench.ask_with_flow(request).1, Flow::Next, "{request}");

@@ -50,7 +50,7 @@ async fn a_large_value_received_with_other_data_is_copied() {
     let (mut bench, mut batch, large) =
         (TestBench::single_node(), RequestBatch::default(), "v".repeat(LARGE_BULK_BYTES));
     let requests = array(&["MSET", "one", &large, "other", &large]);
-    assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::Yield, "it is a slow update");
+    assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::EndBatch, "it is a slow update");
     tokio::spawn(Arc::clone(&bench.server.updates).run());
     let results = run_batch(&bench.server, batch.take_stages(bench.state.quorum).updates, batch.conditions.order).await;
     assert_eq!(results.into_iter().map(reply_of).collect::<Vec<_>>(), ["+OK\r\n"]);

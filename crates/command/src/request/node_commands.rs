@@ -92,7 +92,7 @@ async fn serve(
     let (client, mut resume_at) = (&Arc::new(Client::unlisted(now)), 0);
     loop {
         match (Context { server, client, state, request, slot: Slot::FIRST, resume_at, now, batch }).run(spec)? {
-            Flow::Next | Flow::Yield => {
+            Flow::Next | Flow::EndBatch => {
                 if batch.has_joined() {
                     serve_joined(server, client, state, batch).await;
                     batch.finish(Outcomes::new(), Vec::new());

@@ -85,7 +85,7 @@ impl Context<'_> {
             && self.batch.conditions.requests_left > 1
             && may_return_all(spec)
             && self.may_forward_query(slot);
-        if is_counted && self.batch.room.expected_replies.add(0) { Flow::Yield } else { Flow::Next }
+        if is_counted && self.batch.room.expected_replies.add(0) { Flow::EndBatch } else { Flow::Next }
     }
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.

@@ -147,7 +147,7 @@ mod tests {
         let (mut bench, mut batch) = (TestBench::single_node(), RequestBatch::default());
         batch.timer.set_turn(std::time::Duration::ZERO);
         let flows = ["LPOS l a", "GET k", "MULTI", "INCR n", "EXEC"].map(|request| bench.dispatch(request, &mut batch));
-        assert_eq!(flows, [Flow::Yield, Flow::Next, Flow::Next, Flow::Next, Flow::Yield]);
+        assert_eq!(flows, [Flow::EndBatch, Flow::Next, Flow::Next, Flow::Next, Flow::EndBatch]);
     }
 
     #[test]

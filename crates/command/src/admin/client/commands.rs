@@ -347,7 +347,10 @@ mod tests {
             assert_eq!(bench.ask(request), ":0\r\n", "{request}");
         }
         assert!(!first.kill_token.is_killed());
-        assert_eq!(bench.ask_with_flow(&format!("CLIENT KILL {}", first.address)), ("+OK\r\n".to_owned(), Flow::Yield));
+        assert_eq!(
+            bench.ask_with_flow(&format!("CLIENT KILL {}", first.address)),
+            ("+OK\r\n".to_owned(), Flow::EndBatch)
+        );
         assert!(first.kill_token.is_killed() && !second.kill_token.is_killed());
         assert_eq!(bench.ask("CLIENT KILL ID 3 TYPE normal USER default"), ":1\r\n");
         assert!(second.kill_token.is_killed());

@@ -43,7 +43,7 @@ pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError
         _ => {}
     }
     context.state.reply_mode = mode;
-    Ok(Flow::Yield)
+    Ok(Flow::EndBatch)
 }
 
 /// CLIENT PAUSE: delays this node's clients, either all commands or only writes.

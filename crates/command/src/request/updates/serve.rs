@@ -143,7 +143,7 @@ impl Context<'_> {
         }
         let spec = self.batch.timer.current();
         let flow = self.join_batch(self.to_update(spec, slot, positions), Route::WithBatch);
-        if spec.flags.contains(Flags::WRITE) || self.count_large_reply() == Flow::Next { flow } else { Flow::Yield }
+        if spec.flags.contains(Flags::WRITE) || self.count_large_reply() == Flow::Next { flow } else { Flow::EndBatch }
     }
 
     /// Whether a command that has another way can be a member of a series instead. Its keys are at `positions`, and have these `slots`.
@@ -157,7 +157,7 @@ impl Context<'_> {
 
     /// Notes an update whose reply may be large, and ends the batch if it has enough of these.
     pub(crate) fn count_large_reply(&mut self) -> Flow {
-        if self.batch.has_room_for_large_reply() { Flow::Next } else { Flow::Yield }
+        if self.batch.has_room_for_large_reply() { Flow::Next } else { Flow::EndBatch }
     }
 
     /// Serves a transaction or a script.
@@ -220,7 +220,7 @@ impl Context<'_> {
         let has_large_replies = self.server.node.memory.limit() > 0 && self.expects_too_much(&update);
         self.batch.push_update_with_reply(update);
         let is_full = has_large_replies || self.server.coordinator.throttle.is_full_batch(self.batch.updates());
-        if route == Route::Now || is_full { Flow::Yield } else { Flow::Next }
+        if route == Route::Now || is_full { Flow::EndBatch } else { Flow::Next }
     }
 }
 

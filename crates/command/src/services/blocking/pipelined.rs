@@ -41,8 +41,8 @@ pub(crate) fn try_in_batch(context: &mut Context<'_>, command: &BlockingCommand)
     update.traits.set(Traits::BLOCKS, command.waits());
     update.traits.set(Traits::DIVIDED, command.is_divided(&context.server.coordinator));
     context.batch.begin_tentative();
-    if context.join_batch(update, Route::WithBatch) == Flow::Yield
-        || !command.writes() && context.count_large_reply() == Flow::Yield
+    if context.join_batch(update, Route::WithBatch) == Flow::EndBatch
+        || !command.writes() && context.count_large_reply() == Flow::EndBatch
     {
         context.batch.close_tentative();
     }

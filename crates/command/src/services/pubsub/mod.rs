@@ -151,7 +151,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
         None => context.batch.push_publish(pending, context.state.protocol),
     }
     // The next message must not overtake a large one.
-    if payload.len() >= LARGE_BULK_BYTES { Flow::Yield } else { Flow::Next }
+    if payload.len() >= LARGE_BULK_BYTES { Flow::EndBatch } else { Flow::Next }
 }
 
 /// Has a message published after the earlier commands of its batch, without ending the batch.

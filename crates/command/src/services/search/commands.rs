@@ -51,7 +51,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, id: CommandId) -> Result<Flow,
         }
         let ends_batch = context.server.node.memory.limit() > 0
             && context.batch.room.expected_searches.get_or_insert_default().add(0);
-        return Ok(if ends_batch { Flow::Yield } else { Flow::Next });
+        return Ok(if ends_batch { Flow::EndBatch } else { Flow::Next });
     } else if id == CommandId::FtCreate && context.state.database != Database::DEFAULT {
         return Err(CommandError::text("Cannot create index on db != 0"));
     }

@@ -189,7 +189,7 @@ impl Context<'_> {
             }
         }
         let ends_turn = self.batch.timer.ends_turn(began.elapsed());
-        Ok(if ends_turn || is_long { Flow::Yield } else { flow })
+        Ok(if ends_turn || is_long { Flow::EndBatch } else { flow })
     }
 }
 

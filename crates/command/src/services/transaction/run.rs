@@ -287,7 +287,7 @@ async fn serve_alone(
         let invocation = Invocation { request: &request, slot: Slot::FIRST, resume_at };
         state.begin_batch(|| true);
         match dispatch(server, client, state, invocation, server.replica.wall.now(), &mut batch) {
-            Flow::Next | Flow::Yield => break None,
+            Flow::Next | Flow::EndBatch => break None,
             Flow::Resume(argument) => resume_at = argument,
             Flow::Defer(command) => break Some(command),
             Flow::Wait(request) => {
