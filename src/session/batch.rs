@@ -24,23 +24,10 @@ use super::durability::{await_disk, reads_only_synced_keys};
 use super::read_ahead::InputLimits;
 use super::timing::{self, Measured, Waited};
 use super::wait::{LoneCommand, until_left};
-use super::{Session, buffers, login, prefetch, pressure, sampling, turns};
+use super::{BatchEnd, Session, buffers, login, prefetch, pressure, sampling, turns};
 
 /// A single operation with a shorter value is not throttled. Even if all clients send one at once, each ends in time.
 const THROTTLED_BYTES_MIN: usize = (4 << 10) + 1;
-
-/// What follows a batch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum BatchEnd {
-    /// No complete request is left, so the session waits for bytes.
-    Drained,
-    /// The next batch follows.
-    Continue,
-    /// The next batch follows once this obstacle of its first command is gone.
-    Held(Obstacle),
-    /// The connection is closed.
-    Close,
-}
 
 /// Why the dispatch of a batch has stopped.
 pub(super) enum DispatchEnd {
@@ -275,7 +262,7 @@ impl Session {
             }
         };
         if served > 0 {
-            self.batch.blocked_clients.end_batch();
+            self.batch.served_keys.end_batch();
         }
         // Commands that may be taken back are counted once it is known how many of them stand.
         match self.batch.is_tentative() {

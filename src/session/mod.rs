@@ -39,12 +39,11 @@ use ringkv_base::config::QuorumErrors;
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::Charge;
 use ringkv_cluster::coordinator::SpeculativeRetry;
-use ringkv_command::{Client, KillToken, RequestBatch, RuntimeConfig, Server, SessionState, Statistics};
+use ringkv_command::{Client, KillToken, Obstacle, RequestBatch, RuntimeConfig, Server, SessionState, Statistics};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use admission::{decode_limits, is_unauthenticated};
-use batch::BatchEnd;
 use buffers::READ_BYTES_MAX;
 use connection::{Connection, LINGER, Received};
 use durability::HeldReplies;
@@ -74,6 +73,19 @@ pub(crate) async fn serve_local(server: Arc<Server>, client: Arc<Client>, socket
     let mut session = Session::new(server, client, Transport::Plain(socket), Admission::Open);
     session.state.quorum_errors = Some(QuorumErrors::Reply);
     session.serve().await;
+}
+
+/// What follows a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BatchEnd {
+    /// No complete request is left, so the session waits for bytes.
+    Drained,
+    /// The next batch follows.
+    Continue,
+    /// The next batch follows once this obstacle of its first command is gone.
+    Held(Obstacle),
+    /// The connection is closed.
+    Close,
 }
 
 /// One connection and its state. Between two batches it may move to another thread.

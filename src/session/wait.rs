@@ -14,7 +14,7 @@ use ringkv_base::util::phases::{Phase, PhaseTimer};
 use ringkv_command::{
     BlockingCommand, DeferredCommand, DeferredContext, KillToken, LargeValue, RdbStream, Served, WaitRequest,
 };
-use ringkv_command::{Obstacle, Purpose, holding};
+use ringkv_command::{Obstacle, Purpose, await_blocked_clients, holding};
 use tokio::time::{Instant, sleep};
 
 use super::connection::{Connection, Received};
@@ -69,7 +69,7 @@ impl Session {
                 () = killed.killed(), if !killed.is_killed() => Phase::Throttle,
             },
             Obstacle::BlockedClients => {
-                batch.blocked_clients.wait(server, state, ahead).await;
+                batch.served_keys = await_blocked_clients(server, state, ahead).await;
                 Phase::Queue
             }
             Obstacle::ColdValues => {

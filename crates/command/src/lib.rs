@@ -77,7 +77,7 @@ pub use request::stages::{Caller, StageResults, Start};
 pub use request::updates::{Commands, parse_update, run_in_order};
 pub use server::{Server, ServerOptions};
 pub use services::blocking::wake_clients;
-pub use services::blocking::{BlockedClientsWait, BlockingCommand, may_follow_blocking, serve_blocking};
+pub use services::blocking::{BlockingCommand, ServedKeys, await_blocked_clients, may_follow_blocking, serve_blocking};
 pub use services::capture::expire_captures;
 pub use services::named_table::TableFileError;
 pub use services::notifications::start_notifications;

@@ -63,7 +63,7 @@ use crate::admin::client::state::SessionState;
 use crate::admin::metrics::BatchTimer;
 use crate::catalog::spec::CommandId;
 use crate::server::Server;
-use crate::services::blocking::BlockedClientsWait;
+use crate::services::blocking::ServedKeys;
 
 use multi_key::MultiKeyResult;
 use replies::PendingReply;
@@ -124,8 +124,8 @@ pub struct RequestBatch {
     pub(crate) own_writes: Option<Box<OwnWrites>>,
     /// The connection's wait for values that have to be loaded from disk.
     pub cold: ColdWait,
-    /// The connection's wait for the blocked clients whom its next commands could overtake.
-    pub blocked_clients: BlockedClientsWait,
+    /// The keys on which the commands of this batch cannot overtake blocked clients, because the session has waited.
+    pub served_keys: ServedKeys,
     /// The slots that the connection has written since WAIT last found all replicas equal.
     pub(crate) written_slots: WrittenSlots,
     /// The slots that the connection has updated recently.

@@ -1,6 +1,6 @@
 //! Holds back a command that could overtake blocked clients, by taking their elements or by seeing them.
 //!
-//! The batch ends before such a command. The session then waits until the clients are served (`precedence.rs`), also
+//! The batch ends before such a command. The session then waits until the clients are served (`questions.rs`), also
 //! for the requests behind it, and dispatches the command again. Only its run shows what a script does, so a script is
 //! not held back, but yields (`yielding.rs`).
 
@@ -20,44 +20,30 @@ use crate::server::Server;
 
 use super::clients::BlockedClients;
 use super::command::BlockingCommand;
-use super::precedence::{await_queues, has_nobody_to_serve};
+use super::precedence::has_nobody_to_serve;
+use super::questions::await_queues;
+use super::served_keys::ServedKeys;
 
-/// A connection's wait for blocked clients.
-#[derive(Debug, Default)]
-pub struct BlockedClientsWait {
-    /// Whether the first request of this batch has waited. It does not wait a second time, so it cannot starve.
-    has_waited: bool,
-    /// The keys whose blocked clients were served just before this batch, and to which it has pushed nothing since.
-    served_keys: BTreeSet<Bytes>,
-}
-
-impl BlockedClientsWait {
-    /// Waits until the blocked clients are served whom any of these requests could overtake.
-    pub async fn wait(&mut self, server: &Server, state: &SessionState, requests: impl Iterator<Item = Request<'_>>) {
-        let mut keys = BTreeSet::new();
-        for request in requests {
-            let Ok(spec) = table::resolve(request.args()) else { continue };
-            match state.qualify(server, spec, &request) {
-                Some(qualified) => keys.append(&mut keys_at_risk(server, state, spec, &qualified.first())),
-                None => keys.append(&mut keys_at_risk(server, state, spec, &request)),
-            }
-            // The state describes only the transaction that is open now.
-            if spec.id == CommandId::Exec {
-                break;
-            }
+/// Waits until the blocked clients are served whom any of these requests could overtake.
+pub async fn await_blocked_clients(
+    server: &Server,
+    state: &SessionState,
+    requests: impl Iterator<Item = Request<'_>>,
+) -> ServedKeys {
+    let mut keys = BTreeSet::new();
+    for request in requests {
+        let Ok(spec) = table::resolve(request.args()) else { continue };
+        match state.qualify(server, spec, &request) {
+            Some(qualified) => keys.append(&mut keys_at_risk(server, state, spec, &qualified.first())),
+            None => keys.append(&mut keys_at_risk(server, state, spec, &request)),
         }
-        self.has_waited = true;
-        self.served_keys.clone_from(&keys);
-        await_queues(server, keys, state.is_strict()).await;
-    }
-
-    /// Ends a batch that has served a request. The wait before it says nothing of requests that arrive later.
-    #[inline]
-    pub fn end_batch(&mut self) {
-        if std::mem::take(&mut self.has_waited) {
-            self.served_keys.clear();
+        // The state describes only the transaction that is open now.
+        if spec.id == CommandId::Exec {
+            break;
         }
     }
+    await_queues(server, keys.clone(), state.is_strict()).await;
+    ServedKeys { has_waited: true, keys }
 }
 
 /// Whether [`hold_back`] has to look at a command. Most reads cannot meet a list, a sorted set or a stream.
@@ -78,18 +64,18 @@ pub(crate) fn hold_back(context: &mut Context<'_>, spec: &'static CommandSpec) -
     }
     // This node's own copy is current on a single node, and a connection with R = 1 takes it to be.
     let trusts_own_copy = !follows_changes && !context.state.is_strict();
-    let wait = &mut context.batch.blocked_clients;
-    let is_clear = |key: &Bytes| wait.served_keys.contains(key) || trusts_own_copy && has_nobody_to_serve(server, key);
-    let has_waited = wait.has_waited && !follows_commands;
+    let served = &mut context.batch.served_keys;
+    let is_clear = |key: &Bytes| served.keys.contains(key) || trusts_own_copy && has_nobody_to_serve(server, key);
+    let has_waited = served.has_waited && !follows_commands;
     if !has_waited && !keys_at_risk(server, context.state, spec, request).iter().all(is_clear) {
         return Some(Flow::Hold(Obstacle::BlockedClients));
     }
     let may_push = spec.flags.intersects(Flags::DENYOOM.union(Flags::COUNTED_KEYS))
         || matches!(spec.id, CommandId::Exec | CommandId::Rename | CommandId::RenameNx | CommandId::Move);
     if may_push && spec.names_one_key() {
-        wait.served_keys.remove(request.arg(1));
+        served.keys.remove(request.arg(1));
     } else if may_push {
-        wait.served_keys.clear();
+        served.keys.clear();
     }
     None
 }

@@ -20,7 +20,7 @@ use crate::server::Server;
 
 use super::clients::Wait;
 use super::entries::CLIENTS_AT_ONCE;
-use super::precedence::read_briefly;
+use super::questions::read_briefly;
 use super::queues::WaiterId;
 
 /// The shortest pause between two reads of a key. The renewals of entries are far too rare for this.

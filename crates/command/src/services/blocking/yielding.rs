@@ -15,7 +15,7 @@ use ringkv_peer::{Release, UpdateResult};
 
 use crate::server::Server;
 
-use super::precedence::await_queues;
+use super::questions::await_queues;
 
 /// Whether the scripts that clients send now have to yield.
 pub(crate) fn do_scripts_yield(server: &Server) -> bool {

@@ -10,47 +10,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringkv_base::codec::Protocol;
 use ringkv_base::database::Database;
 use ringkv_base::hash_tags::HashTags;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_cluster::coordinator::{ScriptCall, ScriptOrigin, Transaction};
+use ringkv_cluster::coordinator::{ScriptOrigin, Transaction};
 
-use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
-use crate::errors::CommandError;
+use crate::catalog::spec::{CommandId, Flags, Group};
 use crate::services::scripting;
 
+use super::queue::{Command, Role};
 use super::update::protocol_step;
-
-/// A command of a transaction that EXEC has ended.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Command {
-    /// The position of its reply among the replies of the transaction.
-    pub(super) place: usize,
-    pub(super) spec: &'static CommandSpec,
-    /// The database that is selected when it runs.
-    pub(super) database: Database,
-    /// Its name and its arguments. A step has keys in place of names.
-    pub(super) words: Vec<Bytes>,
-    pub(super) role: Role,
-}
-
-/// Who carries out a command.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Role {
-    /// The update carries it out as it is.
-    Step,
-    /// The update runs this call for it.
-    Script(Box<ScriptCall>),
-    /// It has moved into the update, where a script calls it.
-    Moved,
-    /// The client's node serves it as if it had been sent alone.
-    AtNode,
-    /// The client's node serves this HELLO, and the steps behind it reply in the protocol that it is going to choose.
-    Hello(Protocol),
-    /// Nobody does, since it is a script that cannot be called for this reason.
-    Failed(CommandError),
-}
 
 /// What the client's node does for a transaction beside its update.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,6 +46,11 @@ pub(super) struct Arrangement {
 }
 
 impl Arrangement {
+    /// The arrangement of a transaction whose commands are all steps of this update.
+    pub(super) fn of_steps(update: Transaction) -> Self {
+        Self { places: (0..update.steps.len()).collect(), update, ..Self::default() }
+    }
+
     /// Arranges the commands of a transaction. It `uses_keys` if it watches any, or has a step that may use one. The
     /// scripts that call moved commands get this `origin`.
     pub(super) fn of(
@@ -230,6 +204,8 @@ fn move_listings(commands: &mut [Command], update_at: usize) {
 
 #[cfg(test)]
 mod tests {
+    use ringkv_base::codec::Protocol;
+
     use super::*;
     use crate::catalog::table;
     use crate::services::transaction::is_in_update;

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use ringkv_base::codec::Request;
+use ringkv_base::codec::{Protocol, Request};
 use ringkv_base::database::Database;
 use ringkv_base::hash_tags::HashTags;
-use ringkv_cluster::coordinator::{Step, Transaction, WordList};
+use ringkv_cluster::coordinator::{ScriptCall, Step, Transaction, WordList};
 
 use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::catalog::table;
@@ -14,7 +14,35 @@ use crate::data::key::qualify::requalify;
 use crate::errors::CommandError;
 use crate::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 
-use super::arrangement::{Arrangement, Command, Role};
+/// A command of a transaction that EXEC has ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Command {
+    /// The position of its reply among the replies of the transaction.
+    pub(super) place: usize,
+    pub(super) spec: &'static CommandSpec,
+    /// The database that is selected when it runs.
+    pub(super) database: Database,
+    /// Its name and its arguments. A step has keys in place of names.
+    pub(super) words: Vec<Bytes>,
+    pub(super) role: Role,
+}
+
+/// Who carries out a command.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    /// The update carries it out as it is.
+    Step,
+    /// The update runs this call for it.
+    Script(Box<ScriptCall>),
+    /// It has moved into the update, where a script calls it.
+    Moved,
+    /// The client's node serves it as if it had been sent alone.
+    AtNode,
+    /// The client's node serves this HELLO, and the steps behind it reply in the protocol that it is going to choose.
+    Hello(Protocol),
+    /// Nobody does, since it is a script that cannot be called for this reason.
+    Failed(CommandError),
+}
 
 /// Whether a command of a transaction is always a step of its update. Some others may move there (`arrangement.rs`).
 pub(crate) fn is_in_update(spec: &CommandSpec) -> bool {
@@ -140,14 +168,10 @@ impl QueuedCommands {
         !self.has_scripts && self.commands.iter().all(|command| command.is_in_update)
     }
 
-    /// The arrangement of a queue that [has only steps](Self::has_only_steps). Its words stay where they are.
-    pub(super) fn into_steps(self) -> Arrangement {
+    /// The update of a queue that [has only steps](Self::has_only_steps). Its words stay where they are.
+    pub(super) fn into_steps(self) -> Transaction {
         let steps = self.commands.iter().map(|command| Step::command(command.words)).collect();
-        Arrangement {
-            places: (0..self.commands.len()).collect(),
-            update: Transaction { steps, words: self.words, ..Transaction::default() },
-            ..Arrangement::default()
-        }
+        Transaction { steps, words: self.words, ..Transaction::default() }
     }
 
     /// The commands in their order. `special_role` looks at each one, and returns its role unless that is simply a step
@@ -213,7 +237,7 @@ mod tests {
         assert_eq!(after, before);
         let is_moved = |position: usize| after[position].as_ptr() != before[position].as_ptr();
         assert!(!is_moved(0) && is_moved(3) && is_moved(4), "each word is copied once");
-        assert_eq!(queue.into_steps().update.steps, [3, 3].map(Step::command));
+        assert_eq!(queue.into_steps().steps, [3, 3].map(Step::command));
     }
 
     #[test]

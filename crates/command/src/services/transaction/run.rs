@@ -34,8 +34,9 @@ use crate::server::Server;
 use crate::services::pubsub::in_order::{count_subscribers, wait_for_earlier_updates};
 use crate::services::scripting;
 
-use super::arrangement::{Arrangement, Command, NodeTask, Role};
+use super::arrangement::{Arrangement, NodeTask};
 use super::messages::MessageCommand;
+use super::queue::{Command, Role};
 use super::state;
 use super::update::describe;
 
@@ -69,7 +70,7 @@ impl Execution {
         let commands = queue.len();
         let has_messages = queue.has_messages;
         let arrangement = if queue.has_only_steps() {
-            queue.into_steps()
+            Arrangement::of_steps(queue.into_steps())
         } else {
             let commands = queue.into_commands(|command, database, words| {
                 if command == CommandId::Hello {
