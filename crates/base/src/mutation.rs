@@ -539,7 +539,7 @@ mutations! {
     TransactionIsDivided,
     /// RENAME copies its value in one step, and deletes the source in another.
     RenameGoesInSteps,
-    /// A long MSETNX within one slot is not a transaction, so a failure can leave some of its keys written.
+    /// An MSET or DEL beyond the limits of a transaction goes key by key, and is not refused.
     LongWriteIsDivided,
     /// The commands behind a push in its pipeline do not wait until the blocked clients are served.
     PipelineOvertakesWaiters,

@@ -19,6 +19,8 @@
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).
+//! * Its search indexes neither tell nor are told which writes belong to transactions
+//!   (`command/services/search/logs.rs`).
 //!
 //! # What 0.6.0 needs
 //!
