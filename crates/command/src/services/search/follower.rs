@@ -596,11 +596,13 @@ impl Follower {
         let kind = self.followed.definition.kind;
         if let Some(cursor) = cursor
             && let Some(log) = self.indexes.logs.capture(cursor)
+            && let Some(end) = log.with_log(|log| log.end())
             && let Some(found) = read_changed_at_once(&self.indexes.coordinator, log, cursor.position, kind).await
         {
             if !found.is_empty() {
                 self.put(found, UnixMs(0)).await;
             }
+            self.sources.skip_to(self.replica.number, end);
             self.newest_read = None;
             return None;
         }

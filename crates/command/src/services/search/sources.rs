@@ -226,6 +226,13 @@ impl Sources {
         self.source(node).unread.insert(Bytes::copy_from_slice(key));
     }
 
+    /// Notes that all keys which a source has logged before `position` were read without a question.
+    pub(super) fn skip_to(&mut self, node: NodeNumber, position: u64) {
+        if let Some(cursor) = &mut self.source(node).cursor {
+            cursor.position = position;
+        }
+    }
+
     /// Notes that the keys of an answer could not be read.
     pub(super) fn leave_unread(&mut self, node: NodeNumber, answer: &Answer, reason: String) {
         let source = self.source(node);
