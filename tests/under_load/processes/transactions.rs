@@ -68,6 +68,34 @@ fn transfers_keep_the_total_beside_single_updates_and_when_their_proposer_is_kil
 }
 
 #[test]
+fn a_flush_on_a_single_node_divides_no_script_and_no_read() {
+    const KEYS: usize = 9000;
+    let cluster = Cluster::start(&Layout::of(1));
+    let [mut writer, mut reader, mut flusher] = [(); 3].map(|()| cluster.node(0).client());
+    let write_all = format!("for n = 1, {KEYS} do redis.call('INCR', 'k' .. n) end return 0");
+    let count_all = (1..=KEYS).fold("EXISTS".to_owned(), |line, n| line + " k" + &n.to_string());
+    let writing = std::thread::spawn(move || {
+        for _ in 0..40 {
+            assert_eq!(writer.ask(&["EVAL", &write_all, "0"]), Reply::Integer(0));
+        }
+    });
+    let allowed = [0, KEYS].map(|keys| Reply::Integer(keys.try_into().unwrap()));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !writing.is_finished() {
+                assert_eq!(ask(&mut flusher, "FLUSHALL"), Reply::ok());
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        while !writing.is_finished() {
+            let found = ask(&mut reader, &count_all);
+            assert!(allowed.contains(&found), "{found:?} of {KEYS} keys");
+        }
+    });
+    writing.join().unwrap();
+}
+
+#[test]
 fn a_transaction_with_more_keys_than_a_round_can_take_travels_in_parts() {
     for nodes in [3, 5] {
         let cluster = Cluster::start(&Layout { request_timeout_ms: 1000, ..Layout::of(nodes) });

@@ -125,6 +125,13 @@ impl LocalKvStore {
         keys
     }
 
+    /// Waits until the edits that hold the locks of their slots now have ended.
+    pub fn await_edits(&self) {
+        for slot in Slot::all() {
+            drop(self.slots[slot.as_usize()].lock());
+        }
+    }
+
     /// Notes a marker, which no slot applies yet.
     pub fn announce_flush(&self, marker: impl Into<FlushMarker>, is_committed: bool) {
         let mut state = self.flushes.state.lock();
@@ -166,12 +173,17 @@ impl LocalKvStore {
         }
         let markers = open_markers(&markers, &complete);
         let mut removed = 0;
+        // Keys with a single replica are read together under their locks. Such a read must not see half of the flush, so
+        // the slots that have lost keys stay locked until the end.
+        let keeps_locks = !self.commit_rules.replicated.load(Ordering::Relaxed);
+        let mut kept_locks = Vec::new();
         for slot in Slot::all() {
             let mut table = self.slots[slot.as_usize()].lock();
             // An eviction ends here, and must not apply the next horizon to all slots in one step.
             if table.has_applied(marker) {
                 continue;
             }
+            let live_before = table.stats.live;
             if let Some(captures) = self.observers().captures() {
                 let mut dropped = DroppedRecords::default();
                 self.apply_markers(&markers, slot, &mut table, &mut dropped);
@@ -188,7 +200,11 @@ impl LocalKvStore {
                 let ballot = self.promises.promised_above(slot, marker.version);
                 flushed.conflicting_ballot = flushed.conflicting_ballot.max(ballot);
             }
+            if keeps_locks && table.stats.live < live_before {
+                kept_locks.push(table);
+            }
         }
+        drop(kept_locks);
         self.observers().note_flush(flushed.dropped.records() > 0);
         if flushed.conflicting_ballot.is_none() {
             self.flushes.state.lock().complete.insert(marker);

@@ -29,6 +29,10 @@ impl Replica {
         if !self.promise_pauses.begin(from, now) {
             return Err(PeerReply::Refused("ERR too many flushes are under way".to_owned()));
         }
+        // An update at the only replica stamps its keys one after the other. The marker must not fall between them.
+        if self.topology.is_unreplicated() {
+            self.store.await_edits();
+        }
         Ok(self.clock.last())
     }
 
