@@ -1,6 +1,6 @@
 //! A session serves one connection, from its first byte to its last.
 //!
-//! [`Session::run`] is the loop that receives bytes and serves them. What arrives in one piece is mostly one
+//! `Session::run` is the loop that receives bytes and serves them. What arrives in one piece is mostly one
 //! [`RequestBatch`]: its commands are dispatched, its plan runs, and all replies leave in one write (`batch.rs`).
 //! The session serves nothing more of a client before its replies are sent, so a slow reader costs the replies of one
 //! batch, and the requests that it sends meanwhile (`read_ahead.rs`).
