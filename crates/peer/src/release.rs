@@ -15,6 +15,8 @@
 //! * Its scripts list their node's own keys after a barrier, so a call names the node of its client
 //!   (`coordinator/update/request/mod.rs`, `command/services/transaction/run.rs`).
 //! * As a proposer it passes over HELLO in a transaction, whose later commands then reply in the former protocol.
+//! * As a proposer it takes no library with a call, so a change between two FCALLs of a transaction holds for both
+//!   (`command/services/transaction/arrangement.rs`).
 //! * It gives no early answer to a check, so checks for it have no id (`coordinator/reads/checks.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted

@@ -71,9 +71,9 @@ pub use reads::unconfirmed_slots::run as confirm_slots;
 pub use throttle::{Cost, pass as pass_throttle, run as run_throttle};
 pub use update::transaction::TransactionError;
 pub use update::{
-    Action, ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, Keys, LocalResult, RunScope, ScriptCall,
-    ScriptCode, ScriptHistory, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update, UpdateEngine,
-    UpdateRef, WatchedKey, Word, WordList, YIELDED,
+    Action, CalledLibrary, ClusterReader, Executor, GroupKey, GroupKeys, KeyListing, Keys, LocalResult, RunScope,
+    ScriptCall, ScriptCode, ScriptHistory, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
+    UpdateEngine, UpdateRef, WatchedKey, Word, WordList, YIELDED,
 };
 pub use update::{Guess, KILLED, Registration, Seen};
 

@@ -80,8 +80,8 @@ pub use request::watched::WatchedKey;
 pub use request::watched::{Registration, Seen};
 pub use request::word_list::{Word, WordList};
 pub use request::{
-    Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
-    UpdateRef, YIELDED,
+    Action, CalledLibrary, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction,
+    Update, UpdateRef, YIELDED,
 };
 
 /// Carries out the updates of this node's clients, and those that other nodes forward to it.

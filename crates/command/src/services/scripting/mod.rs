@@ -24,7 +24,7 @@ use ringkv_base::codec::{Protocol, reply};
 use ringkv_base::database::Database;
 use ringkv_base::util::task;
 use ringkv_cluster::coordinator::{
-    Action, AllNodes, NoAnswer, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update,
+    Action, AllNodes, CalledLibrary, NoAnswer, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update,
 };
 use ringkv_cluster::replica::FanOut;
 use ringkv_lua::{Library, ScriptDigest};
@@ -76,7 +76,7 @@ impl Context<'_> {
         match prepare(server, self.state, command, &header, words()) {
             Err(CommandError::NoScript) if has_peers => {}
             Ok(ScriptCall { code: ScriptCode::Function { library, .. }, .. })
-                if has_peers && (library.is_none() || server.libraries.is_catching_up()) => {}
+                if has_peers && (library == CalledLibrary::Unknown || server.libraries.is_catching_up()) => {}
             // Monitors are shown its commands after the call, and before the client's next command.
             Ok(call) if call.origin.is_some_and(|origin| origin.is_monitored) => {
                 return Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
@@ -289,6 +289,7 @@ fn find_function(
         CommandError::NotAnInteger => CommandError::text("ERR Bad number of keys provided"),
         other => other,
     })?;
+    let library = library.map_or(CalledLibrary::Unknown, |(name, version)| CalledLibrary::Named(name, version));
     Ok((ScriptCode::Function { name: name.clone(), library }, key_count))
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn execute(
     let args: SmallVec<[&[u8]; 8]> = collect_short(call.words[call.key_count..].iter().map(|word| &**word));
     let (source, function) = match &call.code {
         ScriptCode::Text(source) => (&**source, None),
-        ScriptCode::Function { name, library } => match context.find_function(name, library.as_ref()) {
+        ScriptCode::Function { name, library } => match context.find_function(name, library) {
             Ok(found) => (&[][..], Some(found)),
             Err(error) => return refuse(context, out, &error.to_string()),
         },

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ringkv_base::database::Database;
 use ringkv_base::hash_tags::HashTags;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_cluster::coordinator::{ScriptOrigin, Transaction};
+use ringkv_cluster::coordinator::{ScriptCode, ScriptOrigin, Transaction};
 
 use crate::catalog::spec::{CommandId, Flags, Group};
 use crate::services::scripting;
@@ -28,6 +28,8 @@ pub(super) enum NodeTask {
     Serve(Command),
     /// It drops the search indexes, as a flush of database 0 does. A failure is the reply at this place.
     DropIndexes { place: usize },
+    /// It gives the FCALL with this index among the scripts of the update its library, before a later task changes that.
+    AttachLibrary { script: usize },
 }
 
 /// The commands of a transaction, sorted by where and when they are carried out.
@@ -68,7 +70,9 @@ impl Arrangement {
         }
         let last_step = commands.iter().rposition(Command::is_in_update);
         let last_early_search = commands[..update_at].iter().rposition(|command| command.spec.group == Group::Search);
-
+        // A proposer of the previous release, for which calls get an origin, takes no library with a call.
+        let last_early_change = commands[..update_at].iter().rposition(Command::changes_libraries);
+        let last_early_change = last_early_change.filter(|_| origin.is_none());
         let untouched_keys = idle_times_of_untouched_keys(&commands, rules);
 
         let mut arrangement = Self::default();
@@ -79,7 +83,12 @@ impl Arrangement {
             let Self { before, update, places, moved, after } = &mut arrangement;
             match command.role {
                 Role::Step => update.push_command(command.words.into_iter()),
-                Role::Script(call) => update.push_script(*call),
+                Role::Script(call) => {
+                    if Some(place) < last_early_change && matches!(call.code, ScriptCode::Function { .. }) {
+                        before.push(NodeTask::AttachLibrary { script: update.scripts.len() });
+                    }
+                    update.push_script(*call);
+                }
                 Role::Moved => {
                     // The indexes stay if the update fails, unless a later command has to find them gone before it.
                     if command.drops_indexes() {
@@ -123,6 +132,11 @@ impl Command {
 
     fn is_flush(&self) -> bool {
         matches!(self.spec.id, CommandId::FlushAll | CommandId::FlushDb)
+    }
+
+    fn changes_libraries(&self) -> bool {
+        use CommandId as Id;
+        matches!(self.spec.id, Id::FunctionLoad | Id::FunctionRestore | Id::FunctionDelete | Id::FunctionFlush)
     }
 
     fn drops_indexes(&self) -> bool {
@@ -177,7 +191,7 @@ fn place_of_update(commands: &[Command]) -> usize {
     let has_to_precede = |command: &Command| {
         let place = Some(command.place);
         match command.spec.id {
-            Id::FunctionLoad | Id::FunctionRestore | Id::FunctionDelete | Id::FunctionFlush => place < last_call,
+            _ if command.changes_libraries() => place < last_call,
             // These may delete keys, which must not be those that a later step has written.
             Id::FtDropIndex | Id::FlushAll | Id::FlushDb => place < last_write,
             _ => command.spec.group == Group::Search && place < first_write,
@@ -228,6 +242,7 @@ mod tests {
             Arrangement::of(commands, uses_keys, &HashTags::default(), None);
         let place_of = |task: NodeTask| match task {
             NodeTask::Serve(Command { place, .. }) | NodeTask::DropIndexes { place } => place,
+            NodeTask::AttachLibrary { .. } => unreachable!("these commands have no calls"),
         };
         [before.into_iter().map(place_of).collect(), places, after.into_iter().map(place_of).collect()]
     }

@@ -8,7 +8,7 @@ use ringkv_base::codec::{Protocol, Requests, reply, split_array};
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::Charge;
 use ringkv_base::ring::Slot;
-use ringkv_cluster::coordinator::{Action, Outcomes, ScriptOrigin, Transaction, Update, WatchedKey};
+use ringkv_cluster::coordinator::{Action, Outcomes, ScriptCall, ScriptOrigin, Transaction, Update, WatchedKey};
 use ringkv_cluster::handler::StreamedReplies;
 use ringkv_peer::Release;
 use tokio::time::Instant;
@@ -33,6 +33,7 @@ use crate::request::updates;
 use crate::server::Server;
 use crate::services::pubsub::in_order::{count_subscribers, wait_for_earlier_updates};
 use crate::services::scripting;
+use crate::services::scripting::functions::LibraryCarrier;
 
 use super::arrangement::{Arrangement, NodeTask};
 use super::messages::MessageCommand;
@@ -134,7 +135,7 @@ pub(crate) async fn run(
         return batch.out.extend_from_slice(&reply);
     }
     let Execution { watched, commands, arrangement, .. } = execution;
-    let Arrangement { before, update, places, moved, after } = arrangement;
+    let Arrangement { before, mut update, places, moved, after } = arrangement;
     let mut replies =
         Replies { all: vec![Bytes::new(); commands], charge: server.replica.working_memory.charge_buffer(0) };
 
@@ -146,7 +147,7 @@ pub(crate) async fn run(
             return batch.out.extend_from_slice(&reply);
         }
     }
-    run_tasks(server, client, state, before, &mut replies, batch).await;
+    run_tasks(server, client, state, before, &mut update.scripts, &mut replies, batch).await;
 
     // The update runs. The subscribers of its messages are counted first, because they may leave once they have one.
     if !places.is_empty() || !watched.is_empty() {
@@ -178,7 +179,7 @@ pub(crate) async fn run(
     }
 
     // The other tasks follow, and the replies are put together.
-    run_tasks(server, client, state, after, &mut replies, batch).await;
+    run_tasks(server, client, state, after, &mut [], &mut replies, batch).await;
     reply::array(&mut batch.out, commands);
     batch.out.reserve_exact(replies.all.iter().map(Bytes::len).sum());
     for reply in &replies.all {
@@ -201,15 +202,18 @@ impl Replies {
     }
 }
 
+/// Carries out tasks in their order. They may change the `scripts` of an update that has not run yet.
 async fn run_tasks(
     server: &Server,
     client: &Arc<Client>,
     state: &mut SessionState,
     tasks: Vec<NodeTask>,
+    scripts: &mut [ScriptCall],
     replies: &mut Replies,
     batch: &mut RequestBatch,
 ) {
     let mut refusal = None;
+    let mut carrier = LibraryCarrier::default();
     for task in tasks {
         match task {
             NodeTask::Serve(Command { place, spec, role: Role::Failed(error), .. }) => {
@@ -232,6 +236,7 @@ async fn run_tasks(
             NodeTask::Serve(command) => {
                 replies.set(command.place, serve_alone(server, client, state, &command.words, batch).await);
             }
+            NodeTask::AttachLibrary { script } => carrier.attach(server, &mut scripts[script]).await,
             NodeTask::DropIndexes { place } => {
                 if let Err(error) = server.indexes.drop_all().await {
                     replies.set(place, error.bytes);

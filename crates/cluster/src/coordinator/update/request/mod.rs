@@ -160,13 +160,24 @@ pub const YIELDED: &[u8] = b">1\r\n";
 pub enum ScriptCode {
     /// The text of a script.
     Text(Bytes),
-    /// A function. Every node has the libraries, so only names travel.
+    /// A function. Every node has the libraries, so mostly only names travel.
     Function {
         /// Its name.
         name: Bytes,
-        /// The name and the version of the library in which the client's node has found it. No older one may be used.
-        library: Option<(Bytes, Version)>,
+        /// Where the proposer finds it.
+        library: CalledLibrary,
     },
+}
+
+/// The library of a function that is called.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CalledLibrary {
+    /// The client's node has not found the function, so any library of the proposer may have it.
+    Unknown,
+    /// The client's node has found it in the library with this name and version. No older one may be used.
+    Named(Bytes, Version),
+    /// The call carries this encoded library, because its transaction has changed the libraries since.
+    Carried(Bytes),
 }
 
 /// What a script may write.

@@ -35,7 +35,10 @@ use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::Place;
 
 use super::watched::{Seen, WatchedKey};
-use super::{Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, StepRef, Traits, Transaction, Update};
+use super::{
+    Action, CalledLibrary, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, StepRef, Traits, Transaction,
+    Update,
+};
 use crate::coordinator::update::compute::executor::Executor;
 
 const QUERY: &[u8] = b"RREAD";
@@ -232,9 +235,13 @@ fn encode_script(call: &ScriptCall, form_of: &mut ChooseForm<'_>, words: &mut Ve
             Some((ScriptForm::Both, digest)) => (SCRIPT_BY_DIGEST, [digest.as_bytes(), source].concat().into()),
             Some((ScriptForm::Digest, digest)) => (SCRIPT_BY_DIGEST, Bytes::copy_from_slice(digest.as_bytes())),
         },
-        ScriptCode::Function { name, library: None } => (FUNCTION, name.clone()),
-        ScriptCode::Function { name, library: Some((library, version)) } => {
+        ScriptCode::Function { name, library: CalledLibrary::Unknown } => (FUNCTION, name.clone()),
+        ScriptCode::Function { name, library: CalledLibrary::Named(library, version) } => {
             (FUNCTION, [name, library, &version.to_text()[..]].join(&b' ').into())
+        }
+        // No library has the empty name.
+        ScriptCode::Function { name, library: CalledLibrary::Carried(library) } => {
+            (FUNCTION, [name, &b""[..], library].join(&b' ').into())
         }
     };
     words.extend([kind.into(), options, numbers([call.seed]), code, counts]);
@@ -356,8 +363,9 @@ fn parse_function(word: &Bytes) -> Option<ScriptCode> {
     let mut parts = word.splitn(3, |&byte| byte == b' ');
     let name = word.slice_ref(parts.next()?);
     let library = match parts.next() {
-        Some(library) => Some((word.slice_ref(library), Version::parse(parts.next()?)?)),
-        None => None,
+        None => CalledLibrary::Unknown,
+        Some(b"") => CalledLibrary::Carried(word.slice_ref(parts.next()?)),
+        Some(library) => CalledLibrary::Named(word.slice_ref(library), Version::parse(parts.next()?)?),
     };
     Some(ScriptCode::Function { name, library })
 }

@@ -9,8 +9,10 @@
 //! | `libraries.rs` | the table that sessions share |
 //! | `replication.rs` | when nodes make their tables equal |
 //! | `running.rs` | the calls that FUNCTION STATS shows |
+//! | `carrying.rs` | calls that keep their library while their transaction changes it |
 //! | `commands.rs` | FUNCTION |
 
+mod carrying;
 pub(crate) mod commands;
 mod libraries;
 pub(crate) mod replication;
@@ -19,6 +21,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use carrying::LibraryCarrier;
 pub use libraries::Libraries;
 pub(crate) use running::RunningCall;
 pub(crate) use table::{FUNCTION_NOT_FOUND, FoundFunction};

@@ -41,6 +41,24 @@ impl FoundFunction {
     pub(crate) fn function(&self) -> &LibraryFunction {
         &self.library.functions[self.index]
     }
+
+    /// The bytes of its library, for a call that carries them.
+    pub(crate) fn encode_library(&self) -> Bytes {
+        let mut out = Vec::new();
+        put_bytes(&mut out, self.library.name.as_bytes());
+        self.library.encode(&mut out);
+        out.into()
+    }
+
+    /// The function with this name, in any case, in a library that a call carries.
+    pub(crate) fn in_encoded_library(name: &[u8], encoded: &[u8]) -> Option<Self> {
+        let mut reader = Reader(encoded);
+        let library = Library::decode(Library::valid_name(reader.bytes().ok()?)?, &mut reader)?;
+        let index =
+            library.functions.iter().position(|function| function.name.as_bytes().eq_ignore_ascii_case(name))?;
+        let origin = (Bytes::from(library.name.clone()), Version::default());
+        Some(Self { library: Arc::new(library), origin, index })
+    }
 }
 
 /// What a command does to the libraries.

@@ -15,8 +15,7 @@ use ringkv_base::util::phases::{self, Phase};
 use ringkv_base::util::script_digest::ScriptDigest;
 use ringkv_base::util::task::block_on;
 use ringkv_base::value::Kind;
-use ringkv_base::version::Version;
-use ringkv_cluster::coordinator::{RunScope, ScriptCall, ScriptCode};
+use ringkv_cluster::coordinator::{CalledLibrary, RunScope, ScriptCall, ScriptCode};
 use ringkv_cluster::handler::Interruption;
 use tokio::time::timeout;
 
@@ -125,10 +124,14 @@ impl<'a> TransactionContext<'a> {
     pub(crate) fn find_function(
         &mut self,
         name: &[u8],
-        library: Option<&(Bytes, Version)>,
+        library: &CalledLibrary,
     ) -> Result<FoundFunction, CommandError> {
+        if let CalledLibrary::Carried(encoded) = library {
+            return FoundFunction::in_encoded_library(name, encoded).ok_or(CommandError::text(FUNCTION_NOT_FOUND));
+        }
         let node = self.node().ok_or(CommandError::NotInUpdate("fcall"))?;
-        let is_behind = || library.is_some_and(|(name, version)| !node.libraries().has(name, *version));
+        let is_behind =
+            || matches!(library, CalledLibrary::Named(name, version) if !node.libraries().has(name, *version));
         if is_behind() && (self.wait_for(|| node.catch_up_on_libraries()).is_none() || is_behind()) {
             return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
         }
