@@ -75,6 +75,12 @@ fn a_script_lists_the_keys_that_its_node_has_missed() {
 }
 
 #[test]
+fn a_script_goes_to_another_proposer_if_its_first_one_cannot_list_the_keys() {
+    let features = "FiveNodes,StrictReads,SyncAlways,Events,Join,Leave,Hang,Isolation,BusyKeys,Listings";
+    assert_holds(features, 891_169_025..891_169_026);
+}
+
+#[test]
 fn a_listing_waits_for_the_keys_that_a_settled_flush_has_left_out() {
     let features = "FiveNodes,StrictReads,WritesToAll,SyncAlways,Rules,ChangeOfRules,Hang,FullDisk,SlowDisk,LostDisk,\
         Cache,MassDeletion,Scripts,AllCommands,Listings";

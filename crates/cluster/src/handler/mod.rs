@@ -239,4 +239,6 @@ pub enum Interruption {
     NeedsStore,
     /// SCRIPT KILL has ended it. Its update must not be run again.
     Killed,
+    /// This node has reached too few replicas to list the keys for it. Another proposer may reach enough.
+    CannotList,
 }

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::executor::{KeyListings, RunScope};
 use super::run::RunResult;
 use crate::coordinator::update::UpdateRef;
-use crate::coordinator::update::request::result::{CONTENDED, KILLED, failed, refused_with};
+use crate::coordinator::update::request::result::{CONTENDED, failed, refused_with};
 use crate::coordinator::{Action, QuorumError, Seen, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
 use crate::node::{DISK_UNWELL, Unloaded};
@@ -172,8 +172,8 @@ impl UpdateEngine {
                 Run::Dropped(dropped) => dropped,
             };
             out.truncate(reply_at);
-            if dropped.is_killed() {
-                return LocalResult::Failed(Box::new(refused_with(KILLED)));
+            if let Some(error) = dropped.final_error() {
+                return LocalResult::Failed(Box::new(refused_with(error)));
             }
             if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
                 return LocalResult::NotHere;

@@ -20,6 +20,7 @@ use ringkv_store::StoredRecord;
 
 use super::executor::{ClusterReader, KeyListings, Reading, RunScope};
 use crate::coordinator::update::recovery::decision::Decision;
+use crate::coordinator::update::request::result::{CANNOT_LIST, KILLED};
 use crate::coordinator::update::{Action, UpdateEngine, UpdateRef};
 use crate::coordinator::{ConsistentHashingKvStore, ScanRange};
 use crate::handler::{Change, Changes, CurrentValue, Interruption, UpdateContext};
@@ -89,6 +90,15 @@ impl RunResult {
 
     pub(super) fn is_killed(&self) -> bool {
         self.interruption == Some(Interruption::Killed)
+    }
+
+    /// The error for the client if the run was dropped, and this node is not going to repeat it.
+    pub(super) fn final_error(&self) -> Option<&'static str> {
+        match self.interruption? {
+            Interruption::Killed => Some(KILLED),
+            Interruption::CannotList => Some(CANNOT_LIST),
+            Interruption::TooSlow | Interruption::NeedsStore => None,
+        }
     }
 
     pub(super) fn is_too_slow(&self) -> bool {

@@ -21,7 +21,6 @@ use super::run::RunResult;
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
 use crate::coordinator::update::proposer::renewals::report_progress;
-use crate::coordinator::update::request::result::KILLED;
 use crate::coordinator::update::two_rounds::proposal::Proposal;
 use crate::coordinator::update::two_rounds::round::Retries;
 use crate::coordinator::update::{LocalResult, Update};
@@ -93,7 +92,7 @@ impl UpdateEngine {
             false => may_fail_on_guess(&self.coordinator, &[], &result.more_keys),
         };
         let (result, reply) = self.run_unqueued(command, &[], self.replica.wall.now(), is_slow).await;
-        if result.is_killed() {
+        if result.final_error().is_some() {
             return Ok(reply);
         }
         if !result.more_keys.is_empty() {
@@ -120,8 +119,10 @@ impl UpdateEngine {
             let job = Job::new(&self.replica.working_memory, Lane::Updates, Owner::current());
             (result, out) = job.complete(move || engine.run_on_records(&command, &records, now, true)).await;
         }
-        let reply =
-            if result.is_killed() { reply::encoded_error(&KILLED) } else { self.replica.working_memory.hold(out) };
+        let reply = match result.final_error() {
+            Some(error) => reply::encoded_error(&error),
+            None => self.replica.working_memory.hold(out),
+        };
         (result, reply)
     }
 
@@ -154,7 +155,7 @@ impl UpdateEngine {
             let mut result = command.with_ref(|update| self.run_on(update, &current, scope, now, &mut out));
             // Its changes are never written, and a later run must not wait for them.
             result.pending_growth = None;
-            if result.is_killed()
+            if result.final_error().is_some()
                 || job::halt() == Some(Halt::Postponed)
                 || scope
                     .guesses

@@ -20,6 +20,15 @@ pub(in crate::coordinator::update) const INTERRUPTED: &str =
 /// The error of an update that SCRIPT KILL has ended.
 pub const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
+/// The error of an update whose node has reached too few replicas to list the keys.
+pub(in crate::coordinator::update) const CANNOT_LIST: &str =
+    "NOQUORUM too few replicas have answered to list the keys; the request has had no effect";
+
+/// The result of an update for which this proposer cannot list the keys.
+pub(in crate::coordinator::update) fn cannot_list() -> UpdateResult {
+    UpdateResult::NotDone { reason: Reason::Unavailable, message: CANNOT_LIST.into() }
+}
+
 /// The result of an update that has met this error, for this reason unless its outcome is unknown.
 pub(in crate::coordinator::update) fn failed(error: &QuorumError, reason: Reason) -> UpdateResult {
     let message = error.to_string().into();

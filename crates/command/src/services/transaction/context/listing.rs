@@ -10,7 +10,7 @@ use ringkv_base::database::{Database, name_of};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{ScanPosition, Slot};
 use ringkv_cluster::coordinator::{ClusterReader, KeyListing, QuorumError, RunScope, ScanRange};
-use ringkv_cluster::handler::Change;
+use ringkv_cluster::handler::{Change, Interruption};
 
 use crate::catalog::spec::CommandId;
 use crate::data::key::cursor::{cursor_at, under_rules};
@@ -217,8 +217,14 @@ impl TransactionContext<'_> {
     ) -> Result<Option<KeyListing>, CommandError> {
         let cluster = scope.cluster;
         let Some(listed) = self.wait_for(|| list_cluster(cluster, keys, wanted)) else { return Ok(None) };
-        // As NOQUORUM, it would say that the whole script has had no effect.
-        let mut listing = listed.map_err(|error| CommandError::text(format!("ERR cannot list keys: {error}")))?;
+        let mut listing = match listed {
+            Ok(listing) => listing,
+            Err(error) => {
+                tracing::debug!(%error, "cannot list the keys for an update");
+                self.interruption = Some(Interruption::CannotList);
+                return Ok(None);
+            }
+        };
         self.count_listed(listing.keys.iter().map(|(key, _)| key.len() + ENTRY_BYTES).sum())?;
         if let Some(ScanRequest { pattern, .. }) = wanted {
             if !self.may_match(pattern, listing.keys.iter().map(|(key, _)| key.len()).collect())? {

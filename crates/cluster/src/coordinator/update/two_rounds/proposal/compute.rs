@@ -22,7 +22,7 @@ use crate::coordinator::update::compute::working_copy::WorkingCopy;
 use crate::coordinator::update::compute::workspace::{Stop, Workspace};
 use crate::coordinator::update::proposer::key_limit::has_open;
 use crate::coordinator::update::proposer::queued_update::Company;
-use crate::coordinator::update::request::result::{KILLED, refused_with, too_much_at_once};
+use crate::coordinator::update::request::result::{KILLED, cannot_list, refused_with, too_much_at_once};
 use crate::coordinator::update::two_rounds::prepare::PrepareFlags;
 use crate::coordinator::{Action, Seen, WatchedKey};
 use crate::handler::Interruption;
@@ -198,6 +198,10 @@ impl Proposal {
             // The error rests on no value, so no replica has to confirm it.
             Stop::Interrupted(Interruption::Killed) => {
                 context.effects.push(Effect::Refuse(self.updates.remove(place).into(), refused_with(KILLED)));
+                return self.put_back_from(context, place);
+            }
+            Stop::Interrupted(Interruption::CannotList) if !is_series => {
+                context.effects.push(Effect::Refuse(self.updates.remove(place).into(), cannot_list()));
                 return self.put_back_from(context, place);
             }
             _ if is_series && place == 0 => {
