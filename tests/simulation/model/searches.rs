@@ -212,7 +212,8 @@ impl SearchTrial {
     async fn transfer(&self, connection: &mut Connection, rng: &mut SeededRng) {
         let first = rng.index(self.accounts.len());
         let second = (first + 1 + rng.index(self.accounts.len() - 1)) % self.accounts.len();
-        let (from, to) = (&self.accounts[first], &self.accounts[second]);
+        let from = &self.accounts[first];
+        let to = &self.accounts[second];
         if rng.happens(30) {
             self.call(connection, &format!("EVAL \"{CLOSE_ACCOUNT}\" 2 {from} {to} {}", self.number)).await;
             return;

@@ -185,7 +185,9 @@ pub fn serve(
         CheckRequest::Keys { entries, id } => {
             let Some(keys) = CheckedKey::decode_all(entries) else { return malformed() };
             let differences = coordinator.replica.check(&keys, now);
-            if let Some(id) = id.filter(|_| coordinator.node.persistence.may_reads_go_ahead()) {
+            if let Some(id) = id
+                && coordinator.node.persistence.may_reads_go_ahead()
+            {
                 answer_early(coordinator, from, id, &keys, differences.clone());
             }
             PeerReply::Text(differences.into())

@@ -110,8 +110,10 @@ fn keys_at_risk(
 
 /// The request as a read of streams, if it is XREAD or XREADGROUP.
 fn stream_read(spec: &'static CommandSpec, args: &[&[u8]]) -> Option<BlockingCommand> {
-    let blocking = spec.blocking.filter(|_| spec.group == Group::Stream)?;
-    BlockingCommand::parse(spec, blocking, args.iter().copied(), Protocol::default())
+    if spec.group != Group::Stream {
+        return None;
+    }
+    BlockingCommand::parse(spec, spec.blocking?, args.iter().copied(), Protocol::default())
 }
 
 impl BlockedClients {

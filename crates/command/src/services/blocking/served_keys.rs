@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub struct ServedKeys {
     /// Whether the first request of the batch has waited. It does not wait a second time, so it cannot starve.
     pub(super) has_waited: bool,
-    /// Those of the keys to which the batch has pushed nothing since.
+    /// The keys that the session has waited for, without those to which the batch has pushed since.
     pub(super) keys: BTreeSet<Bytes>,
 }
 

@@ -590,7 +590,7 @@ impl Follower {
         Ok(None)
     }
 
-    /// As [`Self::make_whole`], for keys without replicas. The index becomes what this node's store is at one moment.
+    /// Makes an index of keys without replicas whole, by reading its changed keys from this node's store at one moment.
     async fn catch_up_at_once(&mut self) -> Option<Round> {
         let cursor = self.sources.cursor(self.replica.number);
         let kind = self.followed.definition.kind;

@@ -71,8 +71,8 @@ impl Arrangement {
         let last_step = commands.iter().rposition(Command::is_in_update);
         let last_early_search = commands[..update_at].iter().rposition(|command| command.spec.group == Group::Search);
         // A proposer of the previous release, for which calls get an origin, takes no library with a call.
+        let may_carry_libraries = origin.is_none();
         let last_early_change = commands[..update_at].iter().rposition(Command::changes_libraries);
-        let last_early_change = last_early_change.filter(|_| origin.is_none());
         let untouched_keys = idle_times_of_untouched_keys(&commands, rules);
 
         let mut arrangement = Self::default();
@@ -84,7 +84,8 @@ impl Arrangement {
             match command.role {
                 Role::Step => update.push_command(command.words.into_iter()),
                 Role::Script(call) => {
-                    if Some(place) < last_early_change && matches!(call.code, ScriptCode::Function { .. }) {
+                    let is_function = matches!(call.code, ScriptCode::Function { .. });
+                    if is_function && may_carry_libraries && Some(place) < last_early_change {
                         before.push(NodeTask::AttachLibrary { script: update.scripts.len() });
                     }
                     update.push_script(*call);
