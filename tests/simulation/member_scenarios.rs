@@ -22,6 +22,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::OnlyNewReplicasCopy => Some(a_larger_write_quorum_holds_for_earlier_writes),
         Mutation::MissedSwitchCounts => Some(a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots),
         Mutation::NoFence => Some(a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told),
+        Mutation::AcceptedChangeLiesDormant => Some(an_acknowledged_change_begins_although_its_proposer_dies),
         Mutation::LeftoversStay => Some(deleted_keys_do_not_return_with_their_slots),
         Mutation::SeparateNodeIsMerged => Some(a_first_node_that_has_served_alone_with_a_new_disk_overwrites_nothing),
         Mutation::SwitchWithoutDraining => Some(writes_in_flight_at_the_pause_reach_the_next_replicas),
@@ -242,6 +243,33 @@ async fn a_change_waits_for_a_node_that_cannot_save_its_copies() {
         assert!(progress.contains("node-2 cannot write its copies to its disk"), "{progress}");
         cluster.directory(1).fail_after(None);
         cluster.until_stable().await;
+        assert_placed(&cluster, Some("v"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledged_change_begins_although_its_proposer_dies() {
+    // In epoch 0 all members have to vote. Later a majority suffices.
+    for has_changed_before in [false, true] {
+        let cluster = filled(5, (3, 2, 2)).await;
+        if has_changed_before {
+            cluster.change(set_quorum((3, 3, 2))).await;
+        }
+        let epoch_before = cluster.state().epoch;
+        cluster.delay(0, &[1, 2, 3, 4], 5);
+        cluster.request(0, &leave(4)).await.unwrap();
+        cluster.isolate(0);
+        cluster.crash(0);
+        cluster.sleep_ms(10).await;
+        assert_eq!(cluster.state().epoch, epoch_before, "the proposer has told nobody");
+        let progress = cluster.progress(1).await;
+        assert!(progress.ends_with("the members have yet to agree on a proposed change"), "{progress}");
+
+        cluster.network.heal_all();
+        cluster.start(0);
+        cluster.wait_until("node 4 has left", |cluster| cluster.has_left(4)).await;
+        cluster.until_stable().await;
+        cluster.until_in_sync().await;
         assert_placed(&cluster, Some("v"));
     }
 }

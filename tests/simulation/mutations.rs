@@ -52,6 +52,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
             &["members with few copies"]
         }
         Mutation::NoFence
+        | Mutation::AcceptedChangeLiesDormant
         | Mutation::OnlyNewReplicasCopy
         | Mutation::MissedSwitchCounts
         | Mutation::LeftoversStay

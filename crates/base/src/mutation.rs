@@ -439,6 +439,8 @@ mutations! {
     SwitchBeforeLastWrites,
     /// It is switched before the copies are on the disks.
     SwitchBeforeSync,
+    /// A member that has accepted a proposal for the next epoch waits for its proposer for ever.
+    AcceptedChangeLiesDormant,
     /// The last writes are copied while operations are in flight.
     SwitchWithoutDraining,
     /// The last writes are copied only if they are known to be committed.

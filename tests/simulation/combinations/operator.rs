@@ -1,5 +1,7 @@
 //! The operator changes the members, the settings and the rules, and restarts nodes: one step after the other, in a random order.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use ringkv::topology::ChangeRequest;
 use tokio::time::Instant;
 
@@ -93,7 +95,12 @@ async fn change_members(site: &Site, request: &ChangeRequest, concerned: &[usize
     let excuses = concerned.iter().map(|&node| Excuse::NodeIsDown(node)).chain([Excuse::ChangeOfMembers]);
     let begun: Vec<_> = excuses.map(|excuse| site.excuses.begin(excuse)).collect();
     let asked_at = Instant::now();
-    let attempt = async |node| accept_lack_of_memory(site, site.cluster.request(node, request).await);
+    let (epoch_before, is_accepted) = (site.cluster.state().epoch, AtomicBool::new(false));
+    let attempt = async |node| {
+        let outcome = site.cluster.request(node, request).await;
+        is_accepted.store(outcome.is_ok(), Ordering::Relaxed);
+        accept_lack_of_memory(site, outcome)
+    };
     site.persist(&format!("{request:?}"), attempt).await?;
     // A node that could not be asked was not checked, and may lack the memory.
     let may_fill_a_node = site
@@ -102,9 +109,17 @@ async fn change_members(site: &Site, request: &ChangeRequest, concerned: &[usize
         .iter()
         .any(|excuse| matches!(excuse, Excuse::Trouble | Excuse::NoQuorum));
     site.set_distances();
+    let until_carried_out = async {
+        site.cluster.until_stable().await;
+        // The only node that has installed the change may have died, so that the others are stable in the old epoch.
+        if is_accepted.load(Ordering::Relaxed) && site.cluster.state().epoch == epoch_before {
+            site.cluster.wait_until("the change has begun", |cluster| cluster.state().epoch > epoch_before).await;
+            site.cluster.until_stable().await;
+        }
+    };
     tokio::select! {
         biased;
-        () = site.cluster.until_stable() => {}
+        () = until_carried_out => {}
         cancelled = cancel_once_a_node_is_full(site), if may_fill_a_node => cancelled?,
     }
     site.cluster.until_in_sync().await;

@@ -267,3 +267,8 @@ fn a_single_node_with_rules_shows_no_write_before_the_transaction_that_it_follow
 fn a_single_node_with_rules_writes_several_keys_in_one_step() {
     assert_holds("SingleNode,SyncAlways,ChangeOfRules,AllCommands", 830_426..830_427);
 }
+
+#[test]
+fn a_leave_whose_proposer_dies_takes_no_later_change_by_surprise() {
+    assert_holds("FiveNodes,NoDirectory,MemoryLimit,Distance,Leave,Crash,Backlog", 891_169_355..891_169_356);
+}

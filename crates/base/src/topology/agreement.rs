@@ -47,6 +47,12 @@ impl Acceptor {
         self.promised
     }
 
+    /// The latest proposal that it has accepted. It may be decided already.
+    #[must_use]
+    pub fn accepted(&self) -> Option<&ClusterState> {
+        self.accepted.as_ref().map(|(_, next)| next)
+    }
+
     /// Promises `ballot` unless a larger one was promised.
     pub fn promise(&mut self, ballot: Ballot) {
         self.promised = self.promised.max(ballot);

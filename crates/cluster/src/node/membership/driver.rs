@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::topology::{ClusterState, MemberState, Role};
 use tokio::time::{Instant, sleep};
 
@@ -13,6 +14,7 @@ use super::Proposer;
 use super::messages::Step;
 use super::progress::{Statuses, have_moved, laggards, last_stage, obstacles};
 use super::stage::Stage;
+use super::view::View;
 use crate::replica::Patience;
 
 /// How long to wait before paused members are asked again.
@@ -52,6 +54,23 @@ impl Proposer<'_> {
                     next_pause = Instant::now() + pause_limit * SERVING_FACTOR;
                     pause_limit = (2 * pause_limit).min(self.timeout());
                 }
+            }
+        }
+    }
+
+    /// Has a proposal decided that this process has accepted, if its proposer does not announce the result. That
+    /// proposer may have told the operator that the change has begun, and died. Runs until it is dropped.
+    pub(super) async fn finish_proposals(self) {
+        let membership = &self.node.membership;
+        let open_proposal = |view: &View| {
+            let proposal = view.acceptor.accepted().filter(|_| view.offered.is_none())?;
+            Some((Arc::clone(&view.state), proposal.clone()))
+        };
+        while !is_on(Mutation::AcceptedChangeLiesDormant) {
+            let (state, proposal) = membership.wait_for(open_proposal).await;
+            sleep(self.timeout() + self.tick()).await;
+            if membership.view.lock().newest().epoch == state.epoch {
+                self.decide(&state, proposal).await;
             }
         }
     }

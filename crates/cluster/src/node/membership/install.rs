@@ -51,7 +51,14 @@ pub fn run(
             log: None,
         };
         let forecasts = local.membership.tags.forecasts.run(&local.replica);
-        tokio::join!(installer.run(), proposer.drive(), proposer.gossip(), proposer.end_moves(), forecasts);
+        tokio::join!(
+            installer.run(),
+            proposer.drive(),
+            proposer.finish_proposals(),
+            proposer.gossip(),
+            proposer.end_moves(),
+            forecasts
+        );
     })
 }
 

@@ -151,6 +151,8 @@ impl Proposer<'_> {
             if parts.is_empty() {
                 parts.push("the settings change".to_owned());
             }
+        } else if has_open_proposal(&statuses) {
+            parts.push("the members have yet to agree on a proposed change".to_owned());
         } else if self.node.membership.knows_later_epoch() {
             let others = state.members.iter().filter(|member| !statuses.contains_key(&member.number()));
             let others = others.filter(|member| self.is_up(member.number()));
@@ -163,6 +165,11 @@ impl Proposer<'_> {
             false => format!("changing in epoch {epoch}: {}", parts.join("; ")),
         }
     }
+}
+
+/// Whether a member has accepted a proposal for the next epoch. The members go on trying to decide it.
+fn has_open_proposal(statuses: &Statuses) -> bool {
+    statuses.values().any(|status| status.vote.accepted().is_some())
 }
 
 fn no_quorum(state: &ClusterState, statuses: &Statuses) -> String {
@@ -178,5 +185,6 @@ fn no_quorum(state: &ClusterState, statuses: &Statuses) -> String {
             names.join(", ")
         ),
     };
-    format!("NOQUORUM the members have not agreed on the change; {remedy}")
+    let outlook = if has_open_proposal(statuses) { " yet, and may still do so" } else { "" };
+    format!("NOQUORUM the members have not agreed on the change{outlook}; {remedy}")
 }

@@ -208,8 +208,8 @@ impl Membership {
             if view.must_switch() {
                 self.replica.topology.require_permits();
             }
-            self.changed.notify_waiters();
         }
+        self.changed.notify_waiters();
         result
     }
 
