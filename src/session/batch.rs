@@ -15,7 +15,7 @@ use ringkv_command::{
     Caller, Flow, Invocation, KillToken, Obstacle, PauseScope, Plan, ReplyMode, Server, StageResults, Stages, Start,
     Statistics,
 };
-use ringkv_peer::HELLO_COMMAND;
+use ringkv_peer::{HELLO_COMMAND, UpdateResult};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
@@ -42,6 +42,8 @@ pub(super) enum DispatchEnd {
 enum PlanEnd {
     /// All have their replies.
     Complete,
+    /// All have their replies, and the results of the plan are on W disks already.
+    Durable,
     /// A blocking command has to wait. The next batch begins with it.
     TakenBack,
 }
@@ -83,13 +85,22 @@ impl Session {
 
         // Run the work that the other commands have queued, which completes their replies.
         let has_pending = self.batch.has_pending();
+        let mut last_shown = self.server.node.persistence.last_change();
         if has_pending {
             let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
             self.client.progress.begin_request(phases.began, self.batch.awaited());
             let plan = self.batch.take_plan(&self.server, &self.state, now);
-            if self.run_plan(plan, start, phases).await == PlanEnd::TakenBack {
+            let written_key = plan.written_key().filter(|_| self.server.node.persistence.syncs_always()).cloned();
+            let end = self.run_plan(plan, start, phases).await;
+            if end == PlanEnd::TakenBack {
                 dispatched = DispatchEnd::Batch(BatchEnd::Continue);
             }
+            // What other clients have changed meanwhile would cost a second sync.
+            last_shown = match written_key {
+                _ if end == PlanEnd::Durable => last_shown,
+                Some(key) => last_shown.max(self.server.node.persistence.last_change_of(&key)),
+                None => self.server.node.persistence.last_change(),
+            };
         }
         self.batch.cold.end_batch();
         if self.closes_for_quorum_error() {
@@ -103,7 +114,7 @@ impl Session {
         let are_replies_complete = matches!(dispatched, DispatchEnd::Batch(_)) && !keeps_acks;
         if are_replies_complete
             && !self.shows_only_synced_keys(first_request)
-            && let Some(hold) = self.server.node.persistence.hold_replies(began)
+            && let Some(hold) = self.server.node.persistence.hold_replies_up_to(last_shown, began)
         {
             if self.serves_while_held() {
                 self.held.add_hold(hold);
@@ -353,12 +364,14 @@ impl Session {
         let Self { server, state, batch, speculative_retry, .. } = self;
         let caller = Caller { server, state, batch, speculative_retry };
         let StageResults { outcomes, updated, taken_back } = stages.run(caller, start).await;
+        let has_only_updates = !updated.is_empty() && outcomes.is_empty() && !self.batch.has_joined();
+        let is_durable = has_only_updates && updated.iter().all(UpdateResult::is_durable);
         if self.batch.has_joined() {
             Box::pin(self.serve_joined()).await;
         }
         self.batch.finish(outcomes, updated);
 
-        let Some(position) = taken_back else { return PlanEnd::Complete };
+        let Some(position) = taken_back else { return if is_durable { PlanEnd::Durable } else { PlanEnd::Complete } };
         self.requests.go_back(position, &self.server.replica.store);
         // No transaction was open at the blocking command, or that would have been queued.
         self.state.forget_transaction();

@@ -18,6 +18,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::FlushMarkerNotSynced => Some(a_flush_is_on_disk_before_its_reply),
         Mutation::HeldReplyIsSent => Some(a_replica_acknowledges_only_what_it_has_synced),
         Mutation::ReadShowsUnsyncedKey | Mutation::ReadWaitsForOtherKeys => Some(a_read_waits_only_for_its_own_keys),
+        Mutation::OneAckStandsForTwoDisks => Some(an_update_is_answered_once_any_two_disks_have_it),
         Mutation::PushBeforeSync => Some(no_client_hears_of_a_write_before_its_sync),
         Mutation::MessageLeavesBeforeSync => Some(no_client_of_another_node_hears_of_a_write_before_its_sync),
         Mutation::LinkWaitsForEachSync => Some(the_writes_on_a_link_share_their_syncs),
@@ -416,6 +417,44 @@ async fn a_read_waits_only_for_its_own_keys() {
             }
         }
     }
+}
+
+/// Node 0 proposes the update, for a client of its own or of node 1.
+#[tokio::test(start_paused = true)]
+async fn an_update_is_answered_once_any_two_disks_have_it() {
+    for hanging in [&[0][..], &[2], &[0, 1], &[0, 2], &[1, 2]] {
+        for client_node in [0, 1] {
+            let setup = Setup::new(3, (3, 2, 2)).with(|config| config.request_timeout_ms = 10_000);
+            let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+            // The first update after the logs have got their vouchers raises the ceilings, which takes a sync.
+            cluster.sleep_ms(100).await;
+            cluster.assign("n", 0);
+            cluster.call(0, "INCR n").await;
+            cluster.sleep_ms(100).await;
+            hanging.iter().for_each(|&node| cluster.set_sync_hangs(node, true));
+            let mut client = cluster.connect(client_node);
+            client.send(&["INCR n"]);
+            let early = timeout(Duration::from_millis(100), client.reply()).await;
+            assert_eq!(early.is_ok(), hanging.len() == 1, "at node {client_node} while {hanging:?} hang");
+            hanging.iter().for_each(|&node| cluster.set_sync_hangs(node, false));
+            let reply = if let Ok(reply) = early { reply } else { client.reply().await };
+            assert_eq!(reply.unwrap(), ":2");
+        }
+    }
+}
+
+/// The sync of the first write has ended at its node when the second arrives, and the acks of the peers are still due.
+#[tokio::test(start_paused = true)]
+async fn a_plain_write_waits_for_no_later_write_of_another_key() {
+    let setup = Setup::new(3, (3, 2, 2)).with(|config| config.request_timeout_ms = 10_000);
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
+    cluster.delay(0, &[1, 2], 50);
+    let (mut first, second) = (cluster.connect(0), cluster.connect(0));
+    first.send(&["SET first v"]);
+    cluster.sleep_ms(30).await;
+    cluster.set_sync_hangs(0, true);
+    second.send(&["SET second v"]);
+    assert_eq!(timeout(Duration::from_millis(200), first.reply()).await, Ok(Some("+OK".to_owned())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -42,6 +42,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::ReplyBeforeSync
         | Mutation::ReadShowsUnsyncedKey
         | Mutation::ReadWaitsForOtherKeys
+        | Mutation::OneAckStandsForTwoDisks
         | Mutation::LogRemovedTooEarly
         | Mutation::IncarnationNotSynced
         | Mutation::RefusedWritesAreLogged => &["disks that always sync"],

@@ -555,6 +555,8 @@ mutations! {
     DownloadIsNoSnapshot,
     /// A read does not wait for the disk, although the latest change of its key is not synced.
     ReadShowsUnsyncedKey,
+    /// An update in one round is answered after the first ack, although only that replica has synced it.
+    OneAckStandsForTwoDisks,
     /// A read waits for all changes before it, also for those of other keys.
     ReadWaitsForOtherKeys,
 }

@@ -1,9 +1,9 @@
 //! What sessions and the disk's thread share: settings, requests, how far the log is synced, and the disk's health.
 //!
 //! A reply that rests on a change which has to be durable is *held* until the log is synced that far. With `always` that
-//! is every change, or for a read every change of its keys; otherwise only reverts and flushes, which a power cut must not undo. If the disk fails first, the
-//! reply is never sent. From then on nothing is held, and the node counts for no write. Other changes only have to be
-//! written before their replies (`write_waits.rs`).
+//! is every change that the reply may show; otherwise only reverts and flushes, which a power cut must not undo. If the
+//! disk fails first, the reply is never sent. From then on nothing is held, and the node counts for no write. Other
+//! changes only have to be written before their replies (`write_waits.rs`).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -293,18 +293,24 @@ impl Disk {
     }
 
     /// What the replies to requests that were served since `began` have to wait for, if anything. If the future returns
-    /// false, they must not be sent. If the future `may_block`, it may write the log on the thread that polls it.
-    pub(crate) fn hold_replies(self: &Arc<Self>, began: Instant, may_block: bool) -> Option<ReplyHold> {
+    /// false, they must not be sent. They rest on no change after the one with the number `last_shown`. If the future
+    /// `may_block`, it may write the log on the thread that polls it.
+    pub(crate) fn hold_replies(
+        self: &Arc<Self>,
+        last_shown: u64,
+        began: Instant,
+        may_block: bool,
+    ) -> Option<ReplyHold> {
         let written = if self.syncs_always() { None } else { self.hold_until_written(began, may_block) };
-        match (self.hold_until_synced(began), written) {
+        match (self.hold_until_synced(last_shown, began), written) {
             (Some(synced), Some(written)) => Some(Box::pin(async { synced.await && written.await })),
             (synced, written) => synced.or(written),
         }
     }
 
     /// The same for the changes that have to be durable, and for a long backlog.
-    fn hold_until_synced(self: &Arc<Self>, began: Instant) -> Option<ReplyHold> {
-        let needed = self.needed();
+    fn hold_until_synced(self: &Arc<Self>, last_shown: u64, began: Instant) -> Option<ReplyHold> {
+        let needed = self.needed(last_shown);
         if needed <= self.synced() && self.is_backlog_short()
             || self.may_reply(&self.shared.lock(), needed, began) == Some(true)
         {
@@ -324,9 +330,14 @@ impl Disk {
             && self.read(|shared| shared.status.is_logging)
     }
 
+    /// A number that is not below that of the last change of a key with this name.
+    pub(crate) fn last_change_of(&self, name: &[u8]) -> u64 {
+        self.journal.last_change_of(name)
+    }
+
     /// Whether a power cut cannot undo what a key with this name has held until now.
     pub(crate) fn is_key_synced(&self, name: &[u8]) -> bool {
-        self.journal.last_change_of(name) <= self.synced() || is_on(Mutation::ReadShowsUnsyncedKey)
+        self.last_change_of(name) <= self.synced() || is_on(Mutation::ReadShowsUnsyncedKey)
     }
 
     /// Whether all replies wait for a sync, and the backlog has room for further changes, which would share the next one.
@@ -334,10 +345,10 @@ impl Disk {
         self.syncs_always() && self.is_backlog_short()
     }
 
-    /// The sequence number up to which changes have to be durable before a reply.
-    fn needed(&self) -> u64 {
+    /// The sequence number up to which changes have to be durable before a reply that shows those up to `last_shown`.
+    fn needed(&self, last_shown: u64) -> u64 {
         match self.syncs_always() && !is_on(Mutation::ReplyBeforeSync) {
-            true => self.appended(),
+            true => last_shown.max(self.journal.required()),
             false => self.journal.required(),
         }
     }
@@ -386,7 +397,7 @@ impl Disk {
         // A revert checks the health after it has required a sync, so either it or this sees the other. A write checks
         // before it is noted, so with `always` any batch under way may rest on one.
         let was_well = self.is_well.swap(health == Health::Well, Ordering::SeqCst);
-        let holds_replies = self.syncs_always() || self.needed() > self.synced();
+        let holds_replies = self.syncs_always() || self.journal.required() > self.synced();
         if was_well && shared.config.appendonly {
             shared.log_failed_at = Some(Instant::now());
             if holds_replies {

@@ -409,7 +409,10 @@ fn forwarded_updates_and_their_results_keep_their_bytes() {
     let requests = [
         ("call", forward(Protocol::Resp2)),
         ("call-resp3", forward(Protocol::Resp3)),
-        ("done", done(UpdateResult::Done { reply: b":1\r\n", changed_slots }, vec![(b"k", version(9))])),
+        (
+            "done",
+            done(UpdateResult::Done { reply: b":1\r\n", changed_slots, is_durable: true }, vec![(b"k", version(9))]),
+        ),
         ("done-unknown", done(UpdateResult::Unknown { message: b"ERR" }, Vec::new())),
         ("done-unavailable", not_done(Reason::Unavailable)),
         ("done-in-use", not_done(Reason::InUseAt(NodeNumber(2)))),

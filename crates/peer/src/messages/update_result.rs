@@ -33,6 +33,9 @@ pub enum UpdateResult<B = Bytes> {
         reply: B,
         /// What it has changed.
         changed_slots: ChangedSlots,
+        /// Whether all that the reply rests on is known to be on W disks, so that it need not wait for a sync. This
+        /// does not travel, since a proposer sends only such results.
+        is_durable: bool,
     },
     /// It has had no effect, and never will have one.
     NotDone {
@@ -71,9 +74,14 @@ pub enum Reason {
 }
 
 impl UpdateResult {
-    /// The result of an update that has changed nothing.
+    /// The result of an update whose reply has to wait for this node's disk.
+    pub fn done(reply: Bytes, changed_slots: ChangedSlots) -> Self {
+        Self::Done { reply, changed_slots, is_durable: false }
+    }
+
+    /// The same for an update that has changed nothing.
     pub fn unchanged(reply: impl Into<Bytes>) -> Self {
-        Self::Done { reply: reply.into(), changed_slots: ChangedSlots::new() }
+        Self::done(reply.into(), ChangedSlots::new())
     }
 }
 
@@ -81,6 +89,11 @@ impl<B> UpdateResult<B> {
     /// Whether the update was carried out.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done { .. })
+    }
+
+    /// Whether it was carried out, and its reply need not wait for a sync.
+    pub fn is_durable(&self) -> bool {
+        matches!(self, Self::Done { is_durable: true, .. })
     }
 
     /// The reply, or the text of the error.
@@ -93,8 +106,8 @@ impl<B> UpdateResult<B> {
     /// The same result with other bytes.
     pub fn with_bytes<C>(&self, bytes: C) -> UpdateResult<C> {
         match self {
-            Self::Done { changed_slots, .. } => {
-                UpdateResult::Done { reply: bytes, changed_slots: changed_slots.clone() }
+            Self::Done { changed_slots, is_durable, .. } => {
+                UpdateResult::Done { reply: bytes, changed_slots: changed_slots.clone(), is_durable: *is_durable }
             }
             Self::NotDone { reason, .. } => UpdateResult::NotDone { reason: *reason, message: bytes },
             Self::Unknown { .. } => UpdateResult::Unknown { message: bytes },
@@ -127,7 +140,7 @@ impl<B> UpdateResult<B> {
                 let (numbers, rest) = slots.as_chunks();
                 let parsed = numbers.iter().map(|&number| Slot::new(u16::from_be_bytes(number))).collect::<Option<_>>();
                 let changed_slots = parsed.filter(|_| rest.is_empty()).ok_or_else(|| wrong_argument("slots", slots))?;
-                Ok(Self::Done { reply: bytes, changed_slots })
+                Ok(Self::Done { reply: bytes, changed_slots, is_durable: true })
             }
             UNKNOWN => Ok(Self::Unknown { message: bytes }),
             _ => {

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringkv_base::database::name_of;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, NodeTable, Slot};
 use ringkv_base::version::{Hlc, LogPosition, Version};
@@ -134,8 +135,25 @@ impl Persistence {
     /// What the replies to requests that were served since `began` have to wait for, if anything.
     #[inline]
     pub fn hold_replies(&self, began: Instant) -> Option<ReplyHold> {
-        let hold = self.hold_for(self.disk.as_ref()?, began);
+        self.hold_replies_up_to(self.last_change(), began)
+    }
+
+    /// The same for replies that rest on no change after the one with the number `last_shown`.
+    #[inline]
+    pub fn hold_replies_up_to(&self, last_shown: u64, began: Instant) -> Option<ReplyHold> {
+        let hold = self.hold_for(self.disk.as_ref()?, last_shown, began);
         if self.outbox.is_empty() { hold } else { self.outbox.extend_hold(hold) }
+    }
+
+    /// The number of the last change at this node; 0 if it has no directory.
+    #[inline]
+    pub fn last_change(&self) -> u64 {
+        self.disk.as_deref().map_or(0, Disk::appended)
+    }
+
+    /// A number that is not below that of the last change of this key.
+    pub fn last_change_of(&self, key: &[u8]) -> u64 {
+        self.disk.as_deref().map_or(0, |disk| disk.last_change_of(name_of(key)))
     }
 
     /// Whether replies wait for a sync now, and one that shows only [synced keys](Self::is_key_synced) may go ahead of
@@ -154,7 +172,7 @@ impl Persistence {
 
     /// Whether the replies of this node wait for syncs. Those of its peers then usually do, too.
     #[inline]
-    pub(crate) fn syncs_always(&self) -> bool {
+    pub fn syncs_always(&self) -> bool {
         self.disk.as_deref().is_some_and(Disk::syncs_always)
     }
 
@@ -166,15 +184,15 @@ impl Persistence {
         message: PeerMessage,
     ) -> Exchange {
         let disk = self.disk.as_ref().filter(|_| !is_on(Mutation::MessageLeavesBeforeSync));
-        match disk.and_then(|disk| self.hold_for(disk, Instant::now())) {
+        match disk.and_then(|disk| self.hold_for(disk, disk.appended(), Instant::now())) {
             None if self.outbox.is_empty() => peers.exchange(to, message),
             hold => self.outbox.add(hold, to, message),
         }
     }
 
     #[inline]
-    fn hold_for(&self, disk: &Arc<Disk>, began: Instant) -> Option<ReplyHold> {
-        disk.hold_replies(began, self.replica.topology.is_unreplicated())
+    fn hold_for(&self, disk: &Arc<Disk>, last_shown: u64, began: Instant) -> Option<ReplyHold> {
+        disk.hold_replies(last_shown, began, self.replica.topology.is_unreplicated())
     }
 
     /// Whether this node's log does not work and its keys have no other replica, which would take writes in its place.

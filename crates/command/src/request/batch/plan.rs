@@ -1,5 +1,6 @@
 //! What is left to do for a batch once its commands have been dispatched.
 
+use bytes::Bytes;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
@@ -42,6 +43,18 @@ pub enum Plan {
     LongCommand,
     /// The batch is anything else: an update, or a pipeline.
     Stages(Stages),
+}
+
+impl Plan {
+    /// The key, if the batch is one plain write.
+    #[inline]
+    #[must_use]
+    pub fn written_key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Operation(operation, _) if !operation.is_read() => Some(&operation.key),
+            _ => None,
+        }
+    }
 }
 
 /// Reads or plain writes, and then updates. `request/stages.rs` runs them.

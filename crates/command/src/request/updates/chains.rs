@@ -224,15 +224,18 @@ impl Chain {
 
 /// The results of the members of a series. The first names the slots that all of them have changed.
 fn split_result(result: UpdateResult, members: usize) -> Vec<UpdateResult> {
-    let UpdateResult::Done { reply, mut changed_slots } = result else { return vec![result; members] };
+    let UpdateResult::Done { reply, mut changed_slots, is_durable } = result else { return vec![result; members] };
     let Some(replies) = split_array(&reply).filter(|replies| replies.len() == members) else {
         return vec![
             UpdateResult::Unknown { message: "INDETERMINATE the reply of another node is malformed".into() };
             members
         ];
     };
-    let result =
-        |own| UpdateResult::Done { reply: reply.slice_ref(own), changed_slots: std::mem::take(&mut changed_slots) };
+    let result = |own| UpdateResult::Done {
+        reply: reply.slice_ref(own),
+        changed_slots: std::mem::take(&mut changed_slots),
+        is_durable,
+    };
     replies.into_iter().map(result).collect()
 }
 

@@ -51,9 +51,7 @@ pub(super) fn run_now(
 pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
     let mut out = Vec::new();
     match run_now(server, None, &update, server.replica.wall.now(), &mut out) {
-        LocalResult::Done => {
-            UpdateResult::Done { reply: server.replica.working_memory.hold(out), changed_slots: update.slots() }
-        }
+        LocalResult::Done => UpdateResult::done(server.replica.working_memory.hold(out), update.slots()),
         LocalResult::Failed(result) => *result,
         LocalResult::NotHere => {
             let _ticket = server.coordinator.throttle.enter(Cost::of(&[], std::slice::from_ref(&update))).await;

@@ -338,9 +338,7 @@ impl UpdateEngine {
                 _ => command.with_ref(|update| self.run_local(update, may_block, self.replica.wall.now(), &mut out)),
             };
             let result = match local {
-                LocalResult::Done => {
-                    UpdateResult::Done { reply: self.replica.working_memory.hold(out), changed_slots: command.slots() }
-                }
+                LocalResult::Done => UpdateResult::done(self.replica.working_memory.hold(out), command.slots()),
                 LocalResult::Failed(result) => *result,
                 LocalResult::NotHere if may_block && job::halt() != Some(Halt::Postponed) => {
                     let error = QuorumError::TooFewForWrite { reachable: 0, needed: self.coordinator.quorum().write };
@@ -401,8 +399,11 @@ impl UpdateEngine {
 
     /// The same for replies that have such a departure if they do not wait for the disk.
     pub(super) fn queue_replies(&self, replies: &mut PeerReplies, began: Instant, departure: Departure) {
+        let persistence = &self.coordinator.node.persistence;
         for (to, replies) in replies.0.drain(..) {
-            if let Some(hold) = self.coordinator.node.persistence.hold_replies(began) {
+            let are_durable = replies.iter().all(|reply| reply.result.is_durable());
+            let last_shown = if are_durable { 0 } else { persistence.last_change() };
+            if let Some(hold) = persistence.hold_replies_up_to(last_shown, began) {
                 self.held.lock().push((hold, to, replies));
                 self.replica.forwarded.arrived.notify_one();
             } else {

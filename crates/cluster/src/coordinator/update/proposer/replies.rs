@@ -24,7 +24,7 @@ const REPLY_BYTES: usize = 192;
 pub(in crate::coordinator::update) struct UpdateReply {
     /// The peer's id of the update.
     pub(in crate::coordinator::update) id: u64,
-    result: UpdateResult,
+    pub(super) result: UpdateResult,
     versions: KeyVersions,
     pub(super) times: PhaseTimes,
 }

@@ -49,9 +49,20 @@ impl Round {
         }
         let mut committed = 0;
         let mut assigner = None;
+        let awaits_syncs = engine.coordinator.node.persistence.syncs_always();
+        let first_awaiting = self.awaiting_disks.len();
         for &(place, decision) in &ended {
             match decision {
-                Decision::Commit => committed += self.answer(step, place),
+                Decision::Commit => {
+                    let group = &self.groups[place];
+                    committed += self.computed.queued[group.queued].updates.len();
+                    // Messages leave in the order of the decisions, and the replies behind them wait for this disk.
+                    if awaits_syncs && group.messages.is_none() {
+                        self.awaiting_disks.push(place);
+                    } else {
+                        self.answer(step, place, false);
+                    }
+                }
                 Decision::FallBack => self.fall_back(
                     engine,
                     place,
@@ -61,6 +72,9 @@ impl Round {
             }
         }
         drop(assigner);
+        if self.awaiting_disks.len() > first_awaiting {
+            self.await_own_disk(step, first_awaiting);
+        }
         self.undecided -= ended.len();
         engine.replica.convergence.one_round_updates.fetch_add(committed as u64, Ordering::Relaxed);
         let answered = ended.iter().filter(|(_, decision)| *decision != Decision::FallBack);
@@ -127,9 +141,9 @@ impl Round {
         ended
     }
 
-    /// Publishes the messages of a group that has taken effect, and answers its updates. Returns how many these are.
+    /// Publishes the messages of a group that has taken effect, and answers its updates.
     #[inline]
-    fn answer(&mut self, step: Step<'_>, place: usize) -> usize {
+    pub(super) fn answer(&mut self, step: Step<'_>, place: usize, is_durable: bool) {
         let engine = step.engine;
         let group = &mut self.groups[place];
         let publication = group.messages.take().and_then(|messages| match *messages {
@@ -141,7 +155,6 @@ impl Round {
         });
         let Computed { queued, keys, outputs, replies, .. } = &mut self.computed;
         let updates = &mut queued[group.queued].updates;
-        let count = updates.len();
         let mut later = Vec::new();
         for (update, output) in updates.iter_mut().zip(&mut outputs[group.first_output..]) {
             let versions = match update.forwarded_by() {
@@ -151,6 +164,7 @@ impl Round {
             let result = UpdateResult::Done {
                 reply: replies.slice(output.reply.clone()),
                 changed_slots: std::mem::take(&mut output.changed_slots),
+                is_durable,
             };
             match publication {
                 Some(_) if output.publishes => later.push((update.take_client(), result, versions)),
@@ -163,7 +177,6 @@ impl Round {
             step.open
                 .after(publication.publish(&engine.coordinator), |round, step, ()| round.answer_published(step, later));
         }
-        count
     }
 
     /// Answers the updates of a group whose messages have arrived.

@@ -1,9 +1,11 @@
 //! One round: computes its groups, sends each peer one message, and does what the votes decide.
 //!
-//! Each group is answered as soon as it is decided. The round stays until the last peer has replied, to keep hints for
-//! the writes that this has refused or missed. It never waits: `open_rounds.rs` calls it for each response and at its deadline.
+//! Each group is answered as soon as it is decided and durable. The round stays until the last peer has replied, to
+//! keep hints for the writes that this has refused or missed. It never waits: `open_rounds.rs` calls it for each
+//! response and at its deadline.
 
 mod decisions;
+mod durability;
 
 use std::sync::Arc;
 
@@ -61,6 +63,10 @@ pub(super) struct Round {
     replies: PeerReplies,
     /// How many groups wait for their messages to arrive.
     publications: usize,
+    /// The places of the groups that have taken effect, and are answered once they are on two disks.
+    awaiting_disks: Vec<usize>,
+    /// The number of the last change at this node when the groups were computed.
+    last_read_change: u64,
     /// Held until all groups are decided.
     permit: Option<DetachedPermit>,
     /// What keeps the watermark below the ballots, and when these were drawn.
@@ -86,6 +92,8 @@ impl Round {
             peers: Peers::default(),
             replies: PeerReplies::default(),
             publications: 0,
+            awaiting_disks: Vec::new(),
+            last_read_change: 0,
             permit: Some(permit.detach()),
             batch: None,
             deadline: None,
@@ -98,7 +106,7 @@ impl Round {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.undecided == 0 && self.publications == 0 && !self.peers.awaits_any()
+        self.undecided == 0 && self.publications == 0 && self.awaiting_disks.is_empty() && !self.peers.awaits_any()
     }
 
     /// Computes the groups and sends them.
@@ -108,6 +116,7 @@ impl Round {
         self.compute(engine, turn);
         let is_all_reserved = self.reserve(step, now);
         let reserved_at = Instant::now();
+        self.last_read_change = engine.coordinator.node.persistence.last_change();
         if engine.overlaps.is_worthwhile(&engine.replica) {
             self.release_for_children(engine);
         }
@@ -140,8 +149,11 @@ impl Round {
     /// Takes the response to the message with this number.
     pub(super) fn receive(&mut self, step: Step<'_>, number: usize, response: &PeerResponse) {
         let peer = self.peers.note_votes(&step.engine.replica, number, response, &mut self.groups);
-        if self.undecided > 0 {
+        if self.undecided > 0 || !self.awaiting_disks.is_empty() {
             phases::waited_for(peer.0);
+        }
+        if !self.awaiting_disks.is_empty() {
+            self.answer_twice_accepted(step);
         }
         self.proceed(step);
     }

@@ -181,7 +181,7 @@ impl Proposal {
             {
                 return (decision.clone().into_result(), written.iter().cloned().chain(versions).collect());
             }
-            (UpdateResult::Done { reply: replies.slice(reply), changed_slots }, versions)
+            (UpdateResult::done(replies.slice(reply), changed_slots), versions)
         };
         Next::Reply(outputs.into_iter().zip(&self.updates).map(result).collect())
     }

@@ -185,7 +185,7 @@ impl Proof {
             true => Slot::all().collect(),
             false => ascending_slots(versions.iter().map(|(slot, ..)| *slot)),
         };
-        (Decision::TookEffect(UpdateResult::Done { reply: Bytes::copy_from_slice(reply), changed_slots }), versions)
+        (Decision::TookEffect(UpdateResult::done(Bytes::copy_from_slice(reply), changed_slots)), versions)
     }
 
     /// Notes the messages of a group, if the ledgers keep them.
