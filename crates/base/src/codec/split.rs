@@ -3,6 +3,9 @@
 use bytes::Bytes;
 use memchr::memchr;
 
+/// The length of the shortest reply, which is a null of RESP3.
+const ELEMENT_BYTES_MIN: usize = 3;
+
 /// The outermost value of a reply, the same for both protocols.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyValue<'a> {
@@ -74,7 +77,7 @@ pub fn strings_of(reply: &Bytes) -> Vec<Bytes> {
 #[must_use]
 pub fn split_array(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let (b'*', Some(count), mut rest) = read_line(reply)? else { return None };
-    let mut elements = Vec::new();
+    let mut elements = Vec::with_capacity(count.min(rest.len() / ELEMENT_BYTES_MIN));
     for _ in 0..count {
         elements.push(rest.split_off(..first_len(rest)?)?);
     }

@@ -129,7 +129,10 @@ impl<'a> Entry<'a> {
     pub fn decode(mut bytes: &'a [u8]) -> Option<Self> {
         let input = &mut bytes;
         let mut entry = Self { is_mark: take_flag(input)?, ballot: take_version(input)?, ..Self::default() };
-        for _ in 0..take_count(input)? {
+        let key_count = take_count(input)?;
+        // The count has come from another node, so only the bytes that are there justify memory.
+        entry.keys.reserve(key_count.min(input.len() / VERSION_BYTES));
+        for _ in 0..key_count {
             entry.keys.push(KeyUse {
                 name: take_bytes(input)?,
                 base: take_version(input)?,

@@ -197,7 +197,7 @@ impl LocalKvStore {
         let is_uncommitted = self.context(keys[0].slot, now).arrives_uncommitted(ballot);
         let mut records = records_of(keys, ballot, is_uncommitted, now);
         let is_here = self.change_all(keys, now, |locked| {
-            let mut bases = SmallVec::<[HeldBase<'_>; 4]>::new();
+            let mut bases = SmallVec::<[HeldBase<'_>; 4]>::with_capacity(keys.len());
             for key in keys {
                 let Some(held) = self.acceptable_base(&locked[find_slot(locked, key.slot)], key, ballot) else { break };
                 bases.push(held);
@@ -336,7 +336,7 @@ fn records_of(
     is_uncommitted: bool,
     now: UnixMs,
 ) -> SmallVec<[Option<StoredRecord>; 4]> {
-    let mut records = SmallVec::new();
+    let mut records = SmallVec::with_capacity(keys.len());
     for key in keys {
         records.push(key.is_written.then(|| {
             build_record(key.record, now, |content| match is_uncommitted {

@@ -26,7 +26,7 @@ impl Replica {
 
     /// Serves one group of a peer's round, whose first key has `slot`. After any reply but `Ok` and `Syncing`, its writes are not here.
     pub(super) fn write_if(&self, slot: Slot, group: &[ConditionalWrite<'_>], now: UnixMs) -> PeerReply {
-        let mut values = SmallVec::<[Option<ReceivedValue<'_>>; 2]>::new();
+        let mut values = SmallVec::<[Option<ReceivedValue<'_>>; 2]>::with_capacity(group.len());
         let mut has_bases = true;
         let mut checked = Ok(());
         for &ConditionalWrite { record, base, ballot, .. } in group {
@@ -45,7 +45,7 @@ impl Replica {
                 }
             });
         }
-        let mut keys = SmallVec::<[ConditionalKey<'_>; 2]>::new();
+        let mut keys = SmallVec::<[ConditionalKey<'_>; 2]>::with_capacity(group.len());
         for (write, value) in group.iter().zip(&values) {
             keys.push(ConditionalKey {
                 slot: if keys.is_empty() { slot } else { Slot::of_key(write.record.key) },

@@ -99,12 +99,13 @@ impl Chains {
         let results = vec![None; updates.len()];
         let members_max = if may_form_series { MEMBERS_MAX } else { 1 };
         let mut chains = Vec::new();
+        let chain_capacity = if order == PipelineOrder::Total { updates.len() } else { 0 };
         // The position of the first update of each chain is replaced by the number of that chain.
         let mut numbers = find_chains(&updates, order);
         for (position, update) in updates.into_iter().enumerate() {
             if numbers[position] == position {
                 numbers[position] = chains.len();
-                chains.push(Chain { waiting: VecDeque::new(), members_max });
+                chains.push(Chain { waiting: VecDeque::with_capacity(chain_capacity), members_max });
             } else {
                 numbers[position] = numbers[numbers[position]];
             }

@@ -207,6 +207,7 @@ impl Group {
     fn add_ledger_entry(&mut self, replica: &Replica, ballot: Version, computed: &mut Computed) {
         let keys = &computed.keys[self.keys.clone()];
         let mut entry = Entry { ballot, ..Entry::default() };
+        entry.keys.reserve(keys.len());
         for key in keys.iter().filter(|key| key.content.is_some()) {
             entry.keys.push(KeyUse::written(&key.name, key.base.version));
         }

@@ -114,7 +114,7 @@ impl Peers {
             self.checker = replica.slow_nodes.best_of(eligible);
         }
         self.encoded.clear();
-        self.encoded.reserve(2 * KEY_BYTES);
+        self.encoded.reserve((group.keys.len() + 1) * KEY_BYTES);
         group.encode(computed, true, &mut self.encoded);
         for (vote, node) in others.enumerate() {
             let position = self.all.iter().position(|peer| peer.node == node).unwrap_or_else(|| {

@@ -313,7 +313,7 @@ impl Update {
     /// The series of these updates, none of which is a series itself.
     #[must_use]
     pub fn series(members: Arc<Vec<Self>>, protocol: Protocol) -> Self {
-        let mut keys = Keys::new();
+        let mut keys = Keys::with_capacity(members.len());
         let mut previous: &[Bytes] = &[];
         for member in members.iter() {
             // The calls of one script mostly have the same keys at the same places.

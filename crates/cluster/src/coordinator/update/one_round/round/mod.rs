@@ -77,6 +77,7 @@ pub(super) struct Round {
 impl Round {
     pub(super) fn new(queued: Vec<UpdateGroup>, permit: Permit<'_>, began: Instant) -> Self {
         let count = queued.len();
+        let named_keys: usize = queued.iter().map(|group| group.keys.len()).sum();
         Self {
             began,
             sent_at: None,
@@ -85,7 +86,7 @@ impl Round {
             undecided: 0,
             computed: Computed {
                 queued,
-                keys: Vec::with_capacity(count + 1),
+                keys: Vec::with_capacity(named_keys + 1),
                 outputs: Vec::with_capacity(count),
                 ..Computed::default()
             },
