@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use ringkv_base::codec::{ProtocolError, Request, reply};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::{Phase, PhaseTimer};
-use ringkv_cluster::coordinator::{Cost, Operation, StrictReads, pass_throttle};
+use ringkv_cluster::coordinator::{Cost, Operation, pass_throttle};
 use ringkv_command::{
     Caller, Flow, Invocation, KillToken, Obstacle, PauseScope, Plan, ReplyMode, Server, StageResults, Stages, Start,
-    Statistics,
+    Statistics, read_strictly,
 };
 use ringkv_peer::{HELLO_COMMAND, UpdateResult};
 use smallvec::smallvec;
@@ -331,9 +331,9 @@ impl Session {
         let coordinator = &server.coordinator;
         match plan {
             Plan::StrictRead(read, quorum) => {
-                let mut reads = StrictReads::new(coordinator, quorum, std::slice::from_ref(&read));
-                let outcomes = phases.measure(pin!(reads.read(false, start.now))).await;
-                batch.finish_single(&outcomes[0]);
+                let reads = std::slice::from_ref(&read);
+                let outcomes = phases.measure(pin!(read_strictly(server, batch, quorum, reads, true, start.now))).await;
+                batch.finish(outcomes, Vec::new());
             }
             // The single writes of several clients leave in one message.
             Plan::Operation(write, quorum) if prefetch::decide_to_coalesce(coordinator, quorum, &write) => {

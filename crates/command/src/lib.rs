@@ -74,6 +74,7 @@ pub use request::deferred::{DeferredCommand, DeferredContext};
 pub use request::dispatch::{Invocation, dispatch};
 pub use request::joined::{serve_joined, serve_searches};
 pub use request::stages::{Caller, StageResults, Start};
+pub use request::strict_reads::read_strictly;
 pub use request::updates::{Commands, parse_update, run_in_order};
 pub use server::{Server, ServerOptions};
 pub use services::blocking::wake_clients;

@@ -18,6 +18,7 @@
 //! * As a proposer it takes no library with a call, so a change between two FCALLs of a transaction holds for both
 //!   (`command/services/transaction/arrangement.rs`).
 //! * It gives no early answer to a check, so checks for it have no id (`coordinator/reads/checks.rs`).
+//! * It looks at each key of a check once, so several keys take a second check (`coordinator/reads/strict.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).

@@ -65,6 +65,7 @@ pub use ledger::floors::run as trim_ledger;
 pub use ledger::serve::serve as serve_ledger;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes, ReplacedRecord};
 pub use reads::checks::serve as serve_check;
+pub use reads::own_copies::{OwnCopies, OwnCopy};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub use reads::strict::StrictReads;
 pub use reads::unconfirmed_slots::run as confirm_slots;

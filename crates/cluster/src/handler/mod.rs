@@ -153,6 +153,9 @@ pub struct UpdateContext<'a> {
     pub interruption: Option<Interruption>,
     /// Whether the thread serves clients, so that long work has to end with [`Interruption::TooSlow`].
     pub is_interruptible: bool,
+    /// Whether the reply is the draft of a strict read. A run whose reply would need a reservation is then interrupted,
+    /// too.
+    pub is_draft: bool,
     /// Whether the command belongs to a transaction or a script, which goes on when the node becomes full.
     pub is_nested: bool,
     /// Whether a script has called the command.
@@ -202,6 +205,7 @@ impl<'a> UpdateContext<'a> {
             messages: Vec::new(),
             interruption: None,
             is_interruptible: false,
+            is_draft: false,
             is_nested: false,
             is_in_script: false,
             ignores_values: false,

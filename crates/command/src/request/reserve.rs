@@ -22,6 +22,9 @@ pub(crate) fn reply(context: &mut UpdateContext<'_>, bytes: usize) -> Result<(),
 
 #[cold]
 fn large_reply(context: &mut UpdateContext<'_>, bytes: usize) -> Result<(), CommandError> {
+    if context.is_draft {
+        return Err(interrupt(context));
+    }
     Work::Pass(bytes).announce(context)?;
     let len = context.out.len() + bytes + SMALL_BYTES;
     // A buffer that grows is copied, so for a moment its bytes exist twice.

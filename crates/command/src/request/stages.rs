@@ -116,11 +116,11 @@ impl Caller<'_> {
         start: Start,
     ) -> Outcomes {
         let Self { server, state, batch, speculative_retry } = self;
-        let only_reads = batch.has_queries() && !have_updates_behind && operations.iter().all(Operation::is_read);
         if batch.conditions.reads_strictly && operations[0].is_read() {
             phases::spent(Phase::Work);
-            return read_strictly(server, batch, quorum, &operations, only_reads, start.now).await;
+            return Box::pin(read_strictly(server, batch, quorum, &operations, !have_updates_behind, start.now)).await;
         }
+        let only_reads = batch.has_queries() && !have_updates_behind && operations.iter().all(Operation::is_read);
         let pending = server.coordinator.start_for(state.client_quorum(quorum), operations, start.now);
         phases::spent(Phase::Work);
         speculative_retry.set_start(start.instant);

@@ -8,7 +8,7 @@
 //! an id, the replica then also sends an *early answer* on its own link: `RCHECK EARLY differences id`.
 //!
 //! ```text
-//! entry      = version flags:u8 key:bytes          the flags are 1 for a live key, and 2 if the read is no use of it
+//! entry      = version flags:u8 key:bytes          flags = is-live + 2 is-no-use + 4 is-read-twice
 //! difference = position:u32 has-state:u8 [state]
 //! state      = version is-live:u8
 //! ```
@@ -73,6 +73,8 @@ pub struct CheckedKey<'a> {
     pub state: Base,
     /// Whether eviction counts the read.
     pub is_use: bool,
+    /// Whether the replica looks at the key again after all others, to show that they were so at one moment.
+    pub is_read_twice: bool,
 }
 
 /// A key that the other replica has not confirmed.
@@ -89,7 +91,7 @@ impl<'a> CheckedKey<'a> {
     #[inline]
     pub fn encode(self, out: &mut Vec<u8>) {
         put_version(self.state.version, out);
-        out.push(u8::from(self.state.is_live) | u8::from(!self.is_use) << 1);
+        out.push(u8::from(self.state.is_live) | u8::from(!self.is_use) << 1 | u8::from(self.is_read_twice) << 2);
         put_bytes(self.key, out);
     }
 
@@ -101,6 +103,7 @@ impl<'a> CheckedKey<'a> {
             Some(Self {
                 state: Base { version, is_live: flags & 1 != 0 },
                 is_use: flags & 2 == 0,
+                is_read_twice: flags & 4 != 0,
                 key: take_bytes(input)?,
             })
         })

@@ -12,7 +12,8 @@ fn state() -> Base {
 
 #[test]
 fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
-    let (key, mut entries) = (CheckedKey { key: b"k", state: state(), is_use: true }, Vec::new());
+    let key = CheckedKey { key: b"k", state: state(), is_use: true, is_read_twice: false };
+    let mut entries = Vec::new();
     key.encode(&mut entries);
 
     let requests = [
@@ -23,10 +24,13 @@ fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
     assert_golden_requests(CHECKS, "request:", requests.map(|(name, check)| (name, PeerRequest::Check(check))).into());
     assert_eq!(CheckedKey::decode_all(&entries), Some(vec![key]));
     assert!((1..entries.len()).all(|end| CheckedKey::decode_all(&entries[..end]).is_none()));
-    let (unused, mut bytes) = (CheckedKey { is_use: false, ..key }, Vec::new());
-    unused.encode(&mut bytes);
-    assert_eq!((entries[16], bytes[16] ^ entries[16]), (state().is_live.into(), 2));
-    assert_eq!(CheckedKey::decode_all(&bytes), Some(vec![unused]));
+    assert_eq!(entries[16], state().is_live.into());
+    for (flagged, flag) in [(CheckedKey { is_use: false, ..key }, 2), (CheckedKey { is_read_twice: true, ..key }, 4)] {
+        let mut bytes = Vec::new();
+        flagged.encode(&mut bytes);
+        assert_eq!(bytes[16] ^ entries[16], flag);
+        assert_eq!(CheckedKey::decode_all(&bytes), Some(vec![flagged]));
+    }
 }
 
 #[test]

@@ -184,7 +184,10 @@ pub fn serve(
     match request {
         CheckRequest::Keys { entries, id } => {
             let Some(keys) = CheckedKey::decode_all(entries) else { return malformed() };
-            let differences = coordinator.replica.check(&keys, now);
+            let mut differences = Vec::new();
+            for difference in coordinator.replica.check(&keys, now) {
+                difference.encode(&mut differences);
+            }
             if let Some(id) = id
                 && coordinator.node.persistence.may_reads_go_ahead()
             {

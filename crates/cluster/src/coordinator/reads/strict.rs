@@ -14,19 +14,14 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::{Permit, Quorum};
 use ringkv_base::util::phases;
-use ringkv_base::value::ValueInfo;
 use ringkv_base::version::Base;
-use ringkv_peer::{CheckedKey, Difference, ReadRecord, ReadValue, Summary};
-use ringkv_store::{BriefLookups, Lookup};
+use ringkv_peer::{CheckedKey, Difference, ReadRecord, ReadValue, Release};
 
 use super::checks::{check, choose_pairs, choose_peer};
-use crate::coordinator::batch::convert::copy_record;
+use super::own_copies::{KEYS_AT_ONCE, OwnCopies, OwnCopy, is_quorum_of_two};
 use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes};
 use crate::replica::Replica;
-
-/// The most keys that are checked or read at a time.
-const KEYS_AT_ONCE: usize = 2048;
 
 /// How often a key is checked while its copy here keeps changing.
 const CHECKS_MAX: usize = 3;
@@ -38,6 +33,8 @@ pub struct StrictReads<'a> {
     reads: &'a [Operation],
     /// Changes before any tombstone is dropped that is younger than these reads.
     generation: u64,
+    /// The own copies that a check has not confirmed; `None` if there was no check.
+    differences: Option<Vec<Difference>>,
     /// Whether one check has shown that their outcomes are of one moment.
     is_one_moment: bool,
     /// Whether eviction counts them. It does in any case where records have to be read from a quorum.
@@ -48,7 +45,7 @@ impl<'a> StrictReads<'a> {
     /// Prepares `reads` without sending anything. Eviction counts them as uses of their keys.
     pub fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, quorum: Quorum, reads: &'a [Operation]) -> Self {
         let generation = coordinator.replica.topology.generation_after_present_permits();
-        Self { coordinator, quorum, reads, generation, is_one_moment: false, is_use: true }
+        Self { coordinator, quorum, reads, generation, differences: None, is_one_moment: false, is_use: true }
     }
 
     /// The same reads, which do not keep their keys from being evicted.
@@ -59,10 +56,62 @@ impl<'a> StrictReads<'a> {
 
     /// Reads the keys. Equal reads get the same outcome. If it `wants_one_moment`, [`Self::first_change`] mostly needs no message.
     pub async fn read(&mut self, wants_one_moment: bool, now: UnixMs) -> Outcomes {
+        let copies = self.own_copies(now);
+        self.check_copies(&copies, wants_one_moment, now).await;
+        self.complete(&copies).await
+    }
+
+    fn own_copies(&self, now: UnixMs) -> OwnCopies {
+        let mut copies = OwnCopies::default();
+        copies.read(&self.coordinator.replica, self.quorum, self.reads, self.is_use, now);
+        copies
+    }
+
+    /// The first half of [`Self::read`], for a caller that has read the own `copies` itself: has another replica check
+    /// them. Returns whether they are the result, which includes that they are of one moment if that is wanted.
+    pub async fn check_copies(&mut self, copies: &OwnCopies, wants_one_moment: bool, now: UnixMs) -> bool {
+        let Self { coordinator, reads, is_use, .. } = *self;
+        let replica = &*coordinator.replica;
+        let Some(_permit) = self.permit_to_check() else { return false };
+        if copies.len() < reads.len() || copies.epoch != replica.topology.epoch {
+            return false;
+        }
+        let Some(peer) = choose_peer(coordinator, reads, now) else { return false };
+        let keys = reads.iter().zip(copies.iter()).map(|(read, copy)| CheckedKey {
+            key: &read.key,
+            state: copy.state,
+            is_use,
+            is_read_twice: wants_one_moment,
+        });
+        let differences = check(coordinator, peer, keys).await;
+        phases::waited_for(peer.0);
+        let Ok(mut differences) = differences else { return false };
+        mark_confirmed(replica, reads, copies, &mut differences);
+
+        let is_unchanged = |(read, copy): (&Operation, &OwnCopy)| {
+            replica.checked_state(read.slot, &read.key, is_use, now) == Some(copy.state)
+                || is_on(Mutation::OwnCopiesAreReadOnce)
+        };
+        let is_confirmed = differences.is_empty();
+        self.differences = Some(differences);
+        self.is_one_moment = wants_one_moment
+            && is_confirmed
+            && replica.peer_has(peer, Release::V0_7)
+            && reads.iter().zip(copies.iter()).all(is_unchanged);
+        if wants_one_moment { self.is_one_moment } else { is_confirmed }
+    }
+
+    /// The second half of [`Self::read`]: returns the `copies` that were confirmed, and reads the other keys.
+    pub async fn complete(&mut self, copies: &OwnCopies) -> Outcomes {
         let mut outcomes = Outcomes::with_capacity(self.reads.len());
-        let left = match self.check_own_copies(wants_one_moment, &mut outcomes, now).await {
-            Some(differences) if differences.is_empty() => return outcomes,
-            Some(differences) => Box::pin(self.check_again(differences, &mut outcomes)).await,
+        let left = match self.differences.take() {
+            Some(differences) => {
+                outcomes.extend(self.reads.iter().zip(copies.iter()).map(|(read, copy)| copy.to_outcome(read)));
+                if differences.is_empty() {
+                    return outcomes;
+                }
+                Box::pin(self.check_again(differences, &mut outcomes)).await
+            }
             None => (0..self.reads.len()).collect(),
         };
         outcomes.resize(self.reads.len(), Outcome::Read(None));
@@ -151,7 +200,7 @@ impl<'a> StrictReads<'a> {
     fn permit_to_check(&self) -> Option<Permit<'a>> {
         let permit = self.coordinator.replica.topology.try_permit()?;
         let quorum = permit.fit(self.quorum).for_read(self.coordinator.quorum());
-        (quorum.read == 2 && quorum.write == 2 && self.reads.len() <= KEYS_AT_ONCE).then_some(permit)
+        (is_quorum_of_two(quorum) && self.reads.len() <= KEYS_AT_ONCE).then_some(permit)
     }
 
     /// Whether they are so many that a transaction of their keys would take much longer than reading them again.
@@ -179,38 +228,6 @@ impl<'a> StrictReads<'a> {
         renewed
     }
 
-    /// Adds the own copies to `outcomes`, and returns those that are not confirmed; `None` if there was no check.
-    async fn check_own_copies(
-        &mut self,
-        wants_one_moment: bool,
-        outcomes: &mut Outcomes,
-        now: UnixMs,
-    ) -> Option<Vec<Difference>> {
-        let Self { coordinator, reads, is_use, .. } = *self;
-        let replica = &*coordinator.replica;
-        let permit = self.permit_to_check()?;
-        let peer = choose_peer(coordinator, reads, now)?;
-        for read in reads {
-            outcomes.push(own_copy(replica, read, is_use, now)?);
-        }
-        let keys = reads.iter().zip(outcomes.iter()).map(|(read, copy)| checked_key(read, copy, is_use));
-        let passes = std::iter::repeat_n(keys, 1 + usize::from(wants_one_moment));
-        let differences = check(coordinator, peer, passes.flatten()).await;
-        phases::waited_for(peer.0);
-        let mut differences = differences.ok()?;
-        let is_unchanged = |(read, outcome): (&Operation, &Outcome)| {
-            replica.checked_state(read.slot, &read.key, is_use, now) == state_of(outcome)
-                || is_on(Mutation::OwnCopiesAreReadOnce)
-        };
-        let is_one_moment =
-            wants_one_moment && differences.is_empty() && reads.iter().zip(outcomes.iter()).all(is_unchanged);
-        differences.retain(|difference| difference.position < reads.len());
-        mark_confirmed(replica, reads, outcomes, &mut differences);
-        self.is_one_moment = is_one_moment && differences.is_empty();
-        drop(permit);
-        Some(differences)
-    }
-
     /// Looks at the own copies of these keys again, since a write that the peer has shown has mostly arrived here by now.
     /// Returns the positions of the keys that are still not confirmed.
     async fn check_again(&self, mut differences: Vec<Difference>, outcomes: &mut [Outcome]) -> Vec<usize> {
@@ -222,34 +239,36 @@ impl<'a> StrictReads<'a> {
             for Difference { position, shown } in differences {
                 let read = &self.reads[position];
                 let first = state_of(&outcomes[position]);
-                let own = own_copy(replica, read, self.is_use, now);
-                let has_changed = own.as_ref().is_some_and(|own| state_of(own) != first);
+                let own = OwnCopy::read(replica, read, self.is_use, now);
+                let has_changed = own.as_ref().is_some_and(|own| Some(own.state) != first);
                 // The peer has not marked what it has shown.
                 let is_usable = |shown: &Base| {
                     shown.version > first.unwrap_or_default().version
                         && !replica.is_open_write(&read.key, shown.version)
                 };
                 match shown.filter(is_usable).and_then(|shown| copy_in_state(replica, read, own?, shown, now)) {
-                    Some(copy) => outcomes[position] = copy,
+                    Some(copy) => outcomes[position] = copy.to_outcome(read),
                     None if has_changed && checks < CHECKS_MAX => changed.push(position),
                     None => left.push(position),
                 }
             }
-            let reads: Vec<_> = changed.iter().map(|&position| self.reads[position].clone()).collect();
-            let mut copies = Outcomes::new();
-            if !reads.is_empty()
-                && let Some(next) =
-                    (StrictReads { is_use: self.is_use, ..StrictReads::new(self.coordinator, self.quorum, &reads) })
-                        .check_own_copies(false, &mut copies, now)
-                        .await
-            {
-                changed.iter().zip(copies).for_each(|(&position, copy)| outcomes[position] = copy);
-                differences =
-                    next.into_iter().map(|next| Difference { position: changed[next.position], ..next }).collect();
-            } else {
-                left.append(&mut changed);
+            if changed.is_empty() {
                 break;
             }
+            let reads: Vec<_> = changed.iter().map(|&position| self.reads[position].clone()).collect();
+            let mut again =
+                StrictReads { is_use: self.is_use, ..StrictReads::new(self.coordinator, self.quorum, &reads) };
+            let copies = again.own_copies(now);
+            again.check_copies(&copies, false, now).await;
+            let Some(next) = again.differences else {
+                left.append(&mut changed);
+                break;
+            };
+            for (&position, copy) in changed.iter().zip(copies.iter()) {
+                outcomes[position] = copy.to_outcome(&self.reads[position]);
+            }
+            differences =
+                next.into_iter().map(|next| Difference { position: changed[next.position], ..next }).collect();
         }
         left
     }
@@ -280,27 +299,11 @@ impl<'a> StrictReads<'a> {
     }
 }
 
-/// `None` if this replica does not count for the key.
-#[inline]
-fn own_copy(replica: &Replica, read: &Operation, is_use: bool, now: UnixMs) -> Option<Outcome> {
-    let _brief = matches!(read.kind, OperationKind::ReadBrief).then(BriefLookups::begin);
-    replica
-        .may_serve_reads(read.slot)
-        .then(|| replica.store.read_accepted(read.slot, &read.key, is_use, now, |lookup| outcome_of(read, lookup)))?
-}
-
 /// This node's copy in the state that the peer has `shown`. Where rounds overlap, that has been replaced by the `newest` one.
-fn copy_in_state(replica: &Replica, read: &Operation, newest: Outcome, shown: Base, now: UnixMs) -> Option<Outcome> {
-    let replaced =
-        || replica.store.read_replaced(read.slot, &read.key, shown.version, now, |lookup| outcome_of(read, lookup));
-    let is_shown = |copy: &Outcome| state_of(copy) == Some(shown);
+fn copy_in_state(replica: &Replica, read: &Operation, newest: OwnCopy, shown: Base, now: UnixMs) -> Option<OwnCopy> {
+    let replaced = || replica.store.read_replaced(read.slot, &read.key, shown.version, now, OwnCopy::of);
+    let is_shown = |copy: &OwnCopy| copy.state == shown;
     Some(newest).filter(is_shown).or_else(|| replaced().filter(is_shown))
-}
-
-#[inline]
-fn outcome_of(read: &Operation, lookup: Lookup<'_>) -> Outcome {
-    let is_brief = matches!(read.kind, OperationKind::ReadBrief);
-    Outcome::Read(copy_record(lookup, |info: ValueInfo| is_brief.then_some(ReadValue::Summary(Summary::from(info)))))
 }
 
 /// What a read has found; `None` if it has failed.
@@ -314,17 +317,16 @@ fn state_of(outcome: &Outcome) -> Option<Base> {
 
 #[inline]
 fn checked_key<'k>(read: &'k Operation, copy: &Outcome, is_use: bool) -> CheckedKey<'k> {
-    CheckedKey { key: &read.key, state: state_of(copy).unwrap_or_default(), is_use }
+    CheckedKey { key: &read.key, state: state_of(copy).unwrap_or_default(), is_use, is_read_twice: false }
 }
 
 /// Marks the open writes that the peer has confirmed, and adds those that cannot be marked to the differences.
 #[inline]
-fn mark_confirmed(replica: &Replica, reads: &[Operation], copies: &[Outcome], differences: &mut Vec<Difference>) {
+fn mark_confirmed(replica: &Replica, reads: &[Operation], copies: &[OwnCopy], differences: &mut Vec<Difference>) {
     let reported = differences.len();
     for (position, (read, copy)) in reads.iter().zip(copies).enumerate() {
-        if let Outcome::Read(Some(found)) = copy
-            && differences[..reported].binary_search_by_key(&position, |difference| difference.position).is_err()
-            && !replica.mark_if_open(read.slot, &read.key, found.version)
+        if differences[..reported].binary_search_by_key(&position, |difference| difference.position).is_err()
+            && !replica.mark_if_open(read.slot, &read.key, copy.state.version)
         {
             differences.push(Difference { position, shown: None });
         }

@@ -78,23 +78,31 @@ impl Replica {
     }
 
     /// Compares keys, in their order, with what a peer has read from its own copies. Open writes that both hold are marked.
-    /// Returns the encoded differences.
-    pub(crate) fn check(&self, keys: &[CheckedKey<'_>], now: UnixMs) -> Vec<u8> {
+    /// Returns the differences, in the order of their keys.
+    pub(crate) fn check(&self, keys: &[CheckedKey<'_>], now: UnixMs) -> Vec<Difference> {
         let mut differences = Vec::new();
+        let mut read_twice = Vec::with_capacity(keys.iter().filter(|checked| checked.is_read_twice).count());
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
         for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {
             self.store.prefetch(keys.iter().map(|checked| checked.key), &mut slots);
-            for ((&slot, &CheckedKey { key, state, is_use }), position) in
-                slots.iter().zip(keys).zip(chunk * PREFETCH_KEYS_MAX..)
-            {
-                let shown = self.checked_state(slot, key, is_use, now);
-                if shown != Some(state) && !is_on(Mutation::VersionIsNotChecked) {
-                    Difference { position, shown }.encode(&mut differences);
-                } else if !self.mark_if_open(slot, key, state.version) {
-                    Difference { position, shown: None }.encode(&mut differences);
+            for ((&slot, checked), position) in slots.iter().zip(keys).zip(chunk * PREFETCH_KEYS_MAX..) {
+                let shown = self.checked_state(slot, checked.key, checked.is_use, now);
+                if shown != Some(checked.state) && !is_on(Mutation::VersionIsNotChecked) {
+                    differences.push(Difference { position, shown });
+                } else if !self.mark_if_open(slot, checked.key, checked.state.version) {
+                    differences.push(Difference { position, shown: None });
+                } else if checked.is_read_twice {
+                    read_twice.push((position, slot));
                 }
             }
         }
+        for (position, slot) in read_twice {
+            let shown = self.checked_state(slot, keys[position].key, false, now);
+            if shown != Some(keys[position].state) && !is_on(Mutation::VersionIsNotChecked) {
+                differences.push(Difference { position, shown });
+            }
+        }
+        differences.sort_unstable_by_key(|difference| difference.position);
         differences
     }
 

@@ -90,6 +90,12 @@ impl RequestBatch {
                 reply::ok(&mut writer.out);
                 continue;
             }
+            if pending.kind == ReplyKind::Draft {
+                take_outcomes(&mut outcomes, pending.operations);
+                continue;
+            } else if pending.draft_bytes > 0 {
+                writer.skip_until(pending.at + pending.draft_bytes);
+            }
             let reply_at = writer.out.len();
             if pending.kind == ReplyKind::Updated {
                 let reply = EncodedReply::from(updated.next().expect("each update has a result"));

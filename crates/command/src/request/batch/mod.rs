@@ -26,6 +26,7 @@ pub(crate) mod read_window;
 pub(crate) mod recent_updates;
 mod replies;
 pub(crate) mod reply_writer;
+mod strict_commands;
 mod tentative;
 
 use std::collections::VecDeque;
@@ -304,7 +305,15 @@ impl RequestBatch {
     #[inline]
     pub(crate) fn push_counted_reply(&mut self, operations: usize, counted: i64, kind: ReplyKind, protocol: Protocol) {
         let command = self.timer.current().id;
-        self.replies.push(PendingReply { command, at: self.out.len(), operations, counted, kind, protocol });
+        let at = self.out.len();
+        self.replies.push(PendingReply { command, at, draft_bytes: 0, operations, counted, kind, protocol });
+    }
+
+    /// Makes the bytes behind the position of the last pending reply its draft.
+    #[inline]
+    pub(crate) fn keep_draft(&mut self) {
+        let pending = self.replies.last_mut().expect("a draft has a pending reply");
+        pending.draft_bytes = self.out.len() - pending.at;
     }
 
     /// The index of the next pending reply, for [`RequestBatch::group_replies`].
@@ -317,7 +326,8 @@ impl RequestBatch {
     pub(crate) fn group_replies(&mut self, at: usize, first: usize, protocol: Protocol) {
         let kind = ReplyKind::Group { end: self.out.len(), members: self.replies.len() - first };
         let command = self.timer.current().id;
-        self.replies.insert(first, PendingReply { command, at, operations: 0, counted: 0, kind, protocol });
+        self.replies
+            .insert(first, PendingReply { command, at, draft_bytes: 0, operations: 0, counted: 0, kind, protocol });
     }
 
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.

@@ -7,7 +7,8 @@ use ringkv_base::topology::Quorum;
 use ringkv_cluster::coordinator::{Operation, Operations, Update};
 use smallvec::SmallVec;
 
-use super::RequestBatch;
+use super::strict_commands::StrictCommands;
+use super::{PendingReply, ReplyKind, RequestBatch};
 use crate::admin::client::state::SessionState;
 use crate::server::Server;
 
@@ -20,11 +21,10 @@ pub(crate) struct Work {
     pub(super) read_slots: Vec<Slot>,
     /// The slots of the writes among the operations.
     pub(super) write_slots: Vec<Slot>,
-    /// The queries whose keys are among the reads.
-    pub(crate) queries: Vec<Update>,
-    /// The strict reads behind the first one, each with the position of its pending reply. They are repeated as updates
-    /// if their keys are not of one moment.
-    pub(super) repeatable: Vec<(usize, Update)>,
+    /// The queries whose keys are among the reads. Those of a strict connection are added after the check.
+    pub(super) queries: Vec<Update>,
+    /// The commands of the reads, if the connection is strict.
+    pub(crate) strict: StrictCommands,
     /// The updates, in the order in which the client has sent them.
     pub(super) updates: Vec<Update>,
     /// The slots of the keys that the updates name.
@@ -88,13 +88,14 @@ impl RequestBatch {
     }
 
     /// Takes the operation of a batch that consists of one operation and its reply, as those of a client without
-    /// pipelining do. Then there is nothing to put together, and [`RequestBatch::finish_single`] makes the reply.
+    /// pipelining do. A query counts only if it has a draft.
     pub(super) fn take_single(&mut self) -> Option<Operation> {
+        let is_alone = |reply: &PendingReply| {
+            self.out.len() == reply.draft_bytes && (reply.kind != ReplyKind::Query || reply.draft_bytes > 0)
+        };
         let is_single = self.work.operations.len() == 1
-            && self.replies.len() == 1
+            && matches!(&self.replies[..], [only] if is_alone(only))
             && self.work.updates.is_empty()
-            && self.work.queries.is_empty()
-            && self.out.is_empty()
             && self.large.is_empty();
         if !is_single {
             return None;

@@ -1,11 +1,12 @@
-//! The queries of a batch: commands whose replies a handler makes from what was read. Also the reads that are repeated as updates.
+//! The queries of a batch: commands whose replies a handler makes from what was read.
+//! Also what becomes of strict reads: their drafts stand, or they are queries, or they are repeated as updates.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
-use ringkv_cluster::coordinator::{Outcome, Update};
+use ringkv_cluster::coordinator::{Operation, Outcome, Update};
 use ringkv_peer::UpdateResult;
 
 use super::OPERATIONS_MAX;
@@ -97,32 +98,57 @@ impl RequestBatch {
         self.query_replies.extend(replies.into_iter().map(|reply| (reply, None)));
     }
 
-    /// Keeps the command of the next pending reply, which reads, in case it has to be repeated.
-    pub(crate) fn push_repeatable(&mut self, command: Update) {
-        self.work.repeatable.push((self.replies.len(), command));
+    /// Lets the drafts be the replies of their commands. Returns whether every strict read has one, and so needs no
+    /// outcomes.
+    pub(crate) fn confirm_drafts(&mut self) -> bool {
+        let strict = &self.work.strict;
+        let drafts = self.replies.iter().filter(|reply| reply.draft_bytes > 0).count();
+        let is_complete = drafts == strict.commands.len();
+        if is_complete {
+            let found = strict.copies.iter().filter(|copy| copy.record.is_some()).count();
+            self.timer.add_lookups(strict.copies.len(), found);
+            self.room.read_window.adapt(strict.copies.len(), self.out.len(), OPERATIONS_MAX);
+            if drafts == self.replies.len() {
+                self.replies.clear();
+            }
+        }
+        for reply in self.replies.iter_mut().filter(|reply| reply.draft_bytes > 0) {
+            reply.kind = ReplyKind::Draft;
+            if is_complete {
+                reply.operations = 0;
+            }
+        }
+        is_complete
     }
 
-    pub(crate) fn has_repeatable(&self) -> bool {
-        !self.work.repeatable.is_empty()
+    /// Queues the strict queries that have no confirmed draft, given all `reads` of the batch.
+    pub(crate) fn queue_strict_queries(&mut self, reads: &[Operation]) {
+        let strict = &self.work.strict;
+        for command in &strict.commands {
+            let reply = &self.replies[command.reply];
+            if reply.kind == ReplyKind::Query {
+                self.work.queries.push(strict.to_update(command, reply, reads));
+            }
+        }
     }
 
-    /// Takes the commands that have to be repeated if the key of the read at this position is the first that has `changed`.
+    /// Takes the commands that have to be repeated if the key at this position of the `reads` is the first that has
+    /// `changed`.
     /// Their replies are those of queries from now on, which the caller adds.
-    pub(crate) fn take_repeated(&mut self, changed: Option<usize>) -> Vec<Update> {
-        let repeatable = std::mem::take(&mut self.work.repeatable);
+    pub(crate) fn take_repeated(&mut self, reads: &[Operation], changed: Option<usize>) -> Vec<Update> {
         let Some(changed) = changed else { return Vec::new() };
-        let mut reads = 0;
-        let is_before = |reply: &&PendingReply| {
-            reads += reply.operations;
-            reads <= changed
-        };
-        let valid = self.replies.iter().take_while(is_before).count();
+        let strict = &self.work.strict;
         let mut repeated = Vec::new();
-        for (reply, command) in repeatable.into_iter().filter(|(reply, _)| *reply >= valid) {
-            if std::mem::replace(&mut self.replies[reply].kind, ReplyKind::Query) == ReplyKind::Query {
+        for command in &strict.commands {
+            let reply = &mut self.replies[command.reply];
+            // The first read of a batch is of one moment by itself, whatever has changed afterwards.
+            if command.first_read + reply.operations <= changed.max(1) {
+                continue;
+            }
+            if std::mem::replace(&mut reply.kind, ReplyKind::Query) == ReplyKind::Query {
                 self.query_replies.pop_back();
             }
-            repeated.push(command);
+            repeated.push(strict.to_update(command, reply, reads));
         }
         repeated
     }

@@ -32,6 +32,8 @@ pub(crate) enum ReplyKind {
     Updated,
     /// The reply to a query, from the outcomes of reading its keys.
     Query,
+    /// The draft of a strict read, which a check has confirmed.
+    Draft,
     /// How many subscribers have got a message.
     Published,
     /// Part of a command with many keys: adds its count or failure to `Unfinished::multi_key` and makes no reply
@@ -54,6 +56,9 @@ pub(super) struct PendingReply {
     pub(super) command: CommandId,
     /// The position of the reply in `RequestBatch::out`.
     pub(super) at: usize,
+    /// The length of the *draft* at that position, or 0. That is the reply of a strict read by this node's copies. It
+    /// is left out unless the kind becomes [`ReplyKind::Draft`].
+    pub(super) draft_bytes: usize,
     pub(super) operations: usize,
     /// Keys that were counted during dispatch, in addition to those that the operations count.
     pub(super) counted: i64,
@@ -96,8 +101,8 @@ pub(super) fn render(
             multi_key.reply_ok(out, quorum_error);
         }
         ReplyKind::Partial(part) => multi_key.add(part, outcomes),
-        ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {
-            unreachable!("neither an update nor a message is an outcome, and wholes do not nest")
+        ReplyKind::Updated | ReplyKind::Query | ReplyKind::Draft | ReplyKind::Published | ReplyKind::Group { .. } => {
+            unreachable!("these replies are not made from outcomes, and wholes do not nest")
         }
     }
 }

@@ -12,15 +12,13 @@ use ringkv_base::memory::growth::MINOR_GROWTH_BYTES;
 use ringkv_base::memory::job::{self, Halt, NO_ROOM};
 use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_base::ring::Slot;
-use ringkv_base::time::UnixMs;
 use ringkv_base::value::limits::COLLECTION_BYTES_MAX;
 use ringkv_base::value::{Value, sharing};
 use ringkv_cluster::coordinator::{Action, Executor, Keys, RunScope, ScriptCall, ScriptMode, StepRef, Traits, Update};
 use ringkv_cluster::handler::{Change, Interruption, UpdateContext};
 
-use crate::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::catalog::spec::Flags;
 use crate::catalog::table;
-use crate::data::key::expiry::parse_set_options;
 use crate::data::key::read_query;
 use crate::errors::{CommandError, OUT_OF_MEMORY};
 use crate::request::reserve;
@@ -28,6 +26,7 @@ use crate::services::transaction::context::{NodeCommands, TransactionContext};
 use crate::services::{scripting, transaction};
 
 use super::call::call;
+use super::traits::traits_of;
 
 /// The commands of the table, for the update engine.
 #[derive(Default)]
@@ -147,28 +146,6 @@ fn end_halted_run(halt: Halt, reply_at: usize, update: &mut UpdateContext<'_>) {
     if halt == Halt::Refused {
         reply::error(update.out, NO_ROOM);
     }
-}
-
-/// Whether a command writes a string whatever its key holds.
-#[inline]
-fn overwrites_blindly(spec: &CommandSpec, words: &[Bytes]) -> bool {
-    match spec.id {
-        CommandId::SetEx | CommandId::PSetEx => true,
-        CommandId::Set => parse_set_options(words.iter().skip(3).map(|word| &**word), UnixMs(0))
-            .is_ok_and(|options| !options.needs_current_value()),
-        _ => false,
-    }
-}
-
-/// The traits of a command with these words.
-#[inline]
-pub(super) fn traits_of(spec: &CommandSpec, words: &[Bytes]) -> Traits {
-    let mut traits = Traits::empty();
-    traits.set(Traits::OPEN, spec.uses_unnamed_keys);
-    traits.set(Traits::IN_PLACE, spec.in_place);
-    traits.set(Traits::PUSH, spec.pushes());
-    traits.set(Traits::IGNORES_VALUES, spec.ignores_values() || overwrites_blindly(spec, words));
-    traits
 }
 
 /// Parses an update from the words in which it is forwarded, such as those of a single command.

@@ -12,6 +12,7 @@ mod handler;
 mod plain_writes;
 mod route;
 mod serve;
+mod traits;
 
 pub(crate) use call::call;
 pub use execute::run_in_order;
@@ -22,3 +23,4 @@ pub(crate) use handler::{CurrentString, Handler, UpdateContextExt, check_length}
 pub(crate) use plain_writes::{Motive, WriteWay, write_way};
 pub(crate) use route::{Earlier, Place, Route, route};
 pub(crate) use serve::argument_error;
+pub(crate) use traits::traits_of;

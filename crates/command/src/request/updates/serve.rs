@@ -18,10 +18,10 @@ use crate::request::context::{Context, Flow};
 
 use super::chains;
 use super::execute::run_now;
-use super::executor::traits_of;
 use super::handler::Handler;
 use super::plain_writes::{Motive, WriteWay, write_way};
 use super::route::{Place, Route, route};
+use super::traits::traits_of;
 
 /// A plain write outside of a series takes a round trip of its own. So a series is better as soon as two such writes fit into it.
 const MEMBER_BYTES_MAX: usize = chains::BYTES_MAX / 2;
