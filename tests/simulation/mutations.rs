@@ -244,6 +244,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::UnconfirmedReplicaIsRead => &["model of node reads"],
         Mutation::DistributedWriteIsRead
         | Mutation::VersionIsNotChecked
+        | Mutation::ProposerVouchesForAnyWrite
+        | Mutation::ProposerIsReadAlone
         | Mutation::OwnCopiesAreReadOnce
         | Mutation::KeysAreReadOnce
         | Mutation::WatchIgnoresTombstone

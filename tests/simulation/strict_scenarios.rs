@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringkv::mutation::Mutation;
+use tokio::task::JoinSet;
 
 use crate::ledger_scenarios::steps::{majorities, reply, send, start, unlink};
 use crate::support::cluster::{ClientReply, Setup, TestCluster};
@@ -16,6 +17,8 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::OperationsGoSideBySide | Mutation::UpdatesGoSideBySide => a_pipeline_takes_effect_in_its_order,
         Mutation::UnconfirmedReplicaIsRead => a_node_without_a_copy_shows_what_it_has_acknowledged,
         Mutation::VersionIsNotChecked => a_replica_reads_a_write_that_it_has_missed,
+        Mutation::ProposerVouchesForAnyWrite => a_plain_write_at_a_proposer_is_not_read_before_it_has_a_quorum,
+        Mutation::ProposerIsReadAlone => a_proposer_that_lacks_its_acks_is_not_read,
         Mutation::KeysAreReadOnce => keys_with_different_replicas_are_read_at_one_moment,
         Mutation::OwnCopiesAreReadOnce => keys_with_the_same_replicas_are_read_at_one_moment,
         Mutation::InvalidationOvertakesWrite => the_write_of_an_invalidation_is_found_at_any_node,
@@ -151,6 +154,71 @@ async fn a_replica_reads_a_write_that_it_has_missed() {
     unlink(&cluster, writer, reader).await;
     assert!(cluster.set(writer, "k", "1").await.is_done());
     assert_eq!(cluster.get(reader, "k").await, ClientReply::value("1"));
+}
+
+/// A transaction of `k` and another key, whose writes the replicas withhold until the proposer has resolved it.
+const COUNT_BOTH: &str = "EVAL redis.call('INCR',KEYS[2])return(redis.call('INCR',KEYS[1])) 2 k {k}b";
+
+/// The other replicas have the transaction, and learn late of its end and of the SET behind it.
+#[tokio::test(start_paused = true)]
+async fn a_plain_write_at_a_proposer_is_not_read_before_it_has_a_quorum() {
+    let (cluster, [proposer, second, third, outsider]) = start(majorities(4, 3)).await;
+    cluster.assign("k", proposer);
+    cluster.delay(proposer, &[second, third], 200);
+    assert_eq!(cluster.call(proposer, COUNT_BOTH).await, ClientReply::value(":1"));
+    let _set = send(&cluster, proposer, "SET k 5").await;
+    // The outsider hears first of the transaction, and so asks its proposer.
+    cluster.delay(proposer, &[outsider], 5);
+    assert_eq!(cluster.get(outsider, "k").await, ClientReply::value("5"));
+    assert!([second, third].iter().any(|&node| cluster.value_at(node, "k").as_deref() == Some("5")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proposer_that_lacks_its_acks_is_not_read() {
+    let (cluster, [proposer, second, third, outsider]) = start(majorities(4, 3)).await;
+    cluster.assign("k", proposer);
+    assert_eq!(cluster.call(proposer, COUNT_BOTH).await, ClientReply::value(":1"));
+    cluster.sleep_ms(5).await;
+    cluster.delay(second, &[proposer], 200);
+    cluster.delay(third, &[proposer], 200);
+    let _second_round = send(&cluster, proposer, COUNT_BOTH).await;
+    // One of the two has its copy checked by the other, and not by the proposer.
+    let (at_second, at_third) = (send(&cluster, second, "GET k").await, send(&cluster, third, "GET k").await);
+    let first_reply = tokio::select! {
+        biased;
+        found = reply(at_second) => found,
+        found = reply(at_third) => found,
+    };
+    assert_eq!(first_reply, ClientReply::value("2"));
+    assert_eq!(cluster.get(outsider, "k").await, ClientReply::value("2"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_scripts_keep_busy_is_read_in_two_round_trips_at_any_node() {
+    const DELAY_MS: u64 = 20;
+    let (cluster, nodes @ [proposer, ..]) = start::<5>(majorities(5, 3).with_overlap()).await;
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), DELAY_MS));
+    let mut writers = JoinSet::new();
+    for _ in 0..6 {
+        let mut writer = cluster.connect(proposer);
+        writers.spawn(async move {
+            loop {
+                assert!(writer.last_reply(&[COUNT_BOTH]).await.starts_with(':'));
+            }
+        });
+        cluster.sleep_ms(7).await;
+    }
+    cluster.sleep_ms(20 * DELAY_MS).await;
+    for node in nodes {
+        for command in ["GET k", "WATCH k"].repeat(10) {
+            let began = cluster.elapsed_ms();
+            assert!(!cluster.connect(node).last_reply(&[command]).await.starts_with('-'));
+            let waited = cluster.elapsed_ms() - began;
+            assert!(waited < 5 * DELAY_MS, "{command} at node {node} has taken {waited} ms");
+            cluster.sleep_ms(3).await;
+        }
+    }
+    assert!(writers.try_join_next().is_none(), "a writer has failed");
 }
 
 fn values(reply: Option<String>) -> Vec<String> {

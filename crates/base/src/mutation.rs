@@ -361,6 +361,10 @@ mutations! {
     OwnCopiesAreReadOnce,
     /// A replica confirms any version that a read has found at another one.
     VersionIsNotChecked,
+    /// A proposer tells a read that any record which it has stamped is decided.
+    ProposerVouchesForAnyWrite,
+    /// A read returns what a proposer has decided, although all other replicas have shown a newer version.
+    ProposerIsReadAlone,
     /// A read counts the write of a distributed transaction before its other keys are written.
     DistributedWriteIsRead,
     /// A node without a copy reads one replica, which may lack a write that this node has acknowledged.

@@ -19,6 +19,8 @@
 //!   (`command/services/transaction/arrangement.rs`).
 //! * It gives no early answer to a check, so checks for it have no id (`coordinator/reads/checks.rs`).
 //! * It looks at each key of a check once, so several keys take a second check (`coordinator/reads/strict.rs`).
+//! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
+//!   (`coordinator/batch/counted_reads.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).

@@ -71,6 +71,7 @@ impl Node {
                 let large = replica.read_held(slot_of(key), key, now, out)?;
                 return Some(Unanswered::LargeRecord(key, large));
             }
+            PeerRequest::ReadDecided { key } => replica.read_own_decision(slot_of(key), key, now, out),
             PeerRequest::Evict { horizon } => self.memory.raise_horizon(horizon, now).encode(out),
             PeerRequest::Disk(request) => persistence::serve(self, from, request, now).encode(out),
             PeerRequest::Removal(request) => removals::serve(self, request, now).encode(out),

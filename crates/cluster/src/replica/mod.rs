@@ -66,6 +66,7 @@ pub(crate) use repair::intact_log::IntactLog;
 use repair::moved_keys::MovedKeys;
 use repair::shared::SharedSlots;
 use update::assignments::Assignments;
+use update::decided_ballots::DecidedBallots;
 use update::lagging_keys::LaggingKeys;
 use update::progress::Progress;
 use update::promise_pauses::PromisePauses;
@@ -110,6 +111,8 @@ pub struct Replica {
     pub backlog: Backlog,
     /// The replicas that are being sent a large value.
     pub(crate) behind: BehindReplicas,
+    /// The ballots of the updates that this node has lately decided in one round, for the reads of busy keys.
+    pub(crate) decided_ballots: DecidedBallots,
     /// Updates that peers have forwarded here, and those that this node has forwarded.
     pub forwarded: ForwardedUpdates,
     /// Tells the requests that wait for peers when to look whether these are silent.
@@ -190,6 +193,7 @@ impl Replica {
             hints: Hints::new(numbers),
             backlog: Backlog::default(),
             behind: BehindReplicas::default(),
+            decided_ballots: DecidedBallots::default(),
             forwarded: ForwardedUpdates::new(incarnation),
             silence_checks: SharedTimer::default(),
             progress: Progress::default(),

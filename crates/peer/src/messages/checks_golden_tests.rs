@@ -21,7 +21,9 @@ fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
         ("keys-with-id", CheckRequest::Keys { entries: b"", id: Some(version(9)) }),
         ("early-answer", CheckRequest::EarlyAnswer { differences: b"", id: version(9) }),
     ];
-    assert_golden_requests(CHECKS, "request:", requests.map(|(name, check)| (name, PeerRequest::Check(check))).into());
+    let mut requests = Vec::from(requests.map(|(name, check)| (name, PeerRequest::Check(check))));
+    requests.push(("read-decided", PeerRequest::ReadDecided { key: b"k" }));
+    assert_golden_requests(CHECKS, "request:", requests);
     assert_eq!(CheckedKey::decode_all(&entries), Some(vec![key]));
     assert!((1..entries.len()).all(|end| CheckedKey::decode_all(&entries[..end]).is_none()));
     assert_eq!(entries[16], state().is_live.into());

@@ -78,6 +78,13 @@ pub enum PeerRequest<'a> {
         /// The key, of any bytes.
         key: &'a [u8],
     },
+    /// A read asks the proposer of a busy key for its record: `RGET key DECIDED`. The reply is that to a brief read if
+    /// the receiver has decided the record in one round, and otherwise
+    /// [`PeerReply::Missing`](crate::PeerReply::Missing).
+    ReadDecided {
+        /// The key, of any bytes.
+        key: &'a [u8],
+    },
     /// A request about what the receiver holds: see [`DiskRequest`].
     Disk(DiskRequest),
     /// A step in a change of the members: `RMEMBER json`, see `node/membership/messages.rs`.
@@ -257,6 +264,11 @@ impl<'a> PeerRequest<'a> {
                 reply::bulk(out, key);
                 reply::bulk(out, b"HELD");
             }
+            Self::ReadDecided { key } => {
+                out.extend_from_slice(b"*3\r\n$4\r\nRGET\r\n");
+                reply::bulk(out, key);
+                reply::bulk(out, b"DECIDED");
+            }
             Self::Evict { horizon } => {
                 out.extend_from_slice(b"*3\r\n$6\r\nRFLUSH\r\n");
                 bulk_version(*horizon, out);
@@ -375,6 +387,7 @@ impl<'a> PeerRequest<'a> {
             }
             (b"RPICK", [slot, key, nodes]) => scan::parse_random_key([slot, key], nodes),
             (b"RGET", [key, b"HELD"]) => Ok(Self::ReadHeld { key }),
+            (b"RGET", [key, b"DECIDED"]) => Ok(Self::ReadDecided { key }),
             (b"RFLUSH", [horizon, b"EVICTED"]) => Ok(Self::Evict { horizon: parse_version(horizon)? }),
             (b"RCHECK", args) => CheckRequest::parse(args).map(Self::Check),
             (b"RMEMBER", [json]) => Ok(Self::Membership(json)),

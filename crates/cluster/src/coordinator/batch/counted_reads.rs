@@ -9,7 +9,7 @@
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
-use ringkv_peer::{Health, LinkFault, PeerReply, ReadRecord, Summary};
+use ringkv_peer::{Health, LinkFault, PeerReply, ReadRecord, Release, Summary};
 
 use super::Batch;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
@@ -146,6 +146,14 @@ impl Batch<'_> {
         progress.set_slow(slow, self.quorum.write.min(coordinator.quorum().write));
         progress
             .set_behind((0..order.len()).filter(|&replica| coordinator.replica.behind.contains(*slot, order[replica])));
+        let is_proposer = |&(_, node): &(usize, NodeNumber)| {
+            node != coordinator.replica.number
+                && coordinator.is_healthy(node, *slot)
+                && coordinator.replica.peer_has(node, Release::V0_7)
+        };
+        if quorum.read > 1 && coordinator.replica.decides_doubts() {
+            progress.set_proposers(order.iter().copied().enumerate().filter(is_proposer));
+        }
         let was_started = *awaited | *replied != 0;
         for (place, node) in self.plan.replicas(*slot).iter().enumerate().filter(|_| was_started) {
             let Some(replica) = order.iter().position(|asked| asked == node) else { continue };

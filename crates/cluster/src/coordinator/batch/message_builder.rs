@@ -55,6 +55,8 @@ pub(super) enum RequestKind {
     WriteBack {
         round: u8,
     },
+    /// The question of a read to the proposer of its key.
+    ReadDecided,
     Prepare,
     Part,
     /// What precedes another request of the same operation. The reply is ignored.

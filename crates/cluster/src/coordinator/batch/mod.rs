@@ -80,6 +80,8 @@ pub(super) struct Batch<'a> {
     is_counted: bool,
     /// How often its reads were tried before. Only the first batch repeats what is not decided, so that this ends.
     earlier_attempts: u32,
+    /// The positions of the reads that have returned what a proposer has decided. They need no marks.
+    decided_reads: Vec<usize>,
     /// The peers that have replied to the first attempts of writes.
     responded: SmallVec<[NodeNumber; 4]>,
     /// The permit of a client's batch. Other batches run within that of their caller.
@@ -155,6 +157,7 @@ impl<'a> Batch<'a> {
             has_writes: !operations.iter().all(is_read),
             is_counted: operations.iter().all(is_counted),
             earlier_attempts: 0,
+            decided_reads: Vec::new(),
             responded: SmallVec::new(),
             guard: None,
             permit: None,
@@ -386,6 +389,9 @@ impl<'a> Batch<'a> {
             (Progress::Part(_), RequestKind::Part) => self.count_part(target.operation, reply.ok()),
             (Progress::Read { progress, order }, RequestKind::Read { round }) => {
                 progress.answered(position_in(order), round, read_reply(reply));
+            }
+            (Progress::Read { progress, order }, RequestKind::ReadDecided) => {
+                progress.proposer_answered(position_in(order), read_reply(reply));
             }
             (Progress::Read { progress, order }, RequestKind::WriteBack { round }) => {
                 progress.written_back(position_in(order), round, write_back_reply(reply));

@@ -76,6 +76,10 @@ impl Batch<'_> {
                         builder.push_read(order[replica], key, is_brief, target);
                     }
                 }
+                ReadAction::AskProposer(replica) => {
+                    let target = ReplyTarget { operation, kind: RequestKind::ReadDecided };
+                    builder.push(order[replica], &PeerRequest::ReadDecided { key }, target);
+                }
                 ReadAction::WriteBack(record, replicas) => {
                     let holder = order[progress.holder_of(record.version)];
                     let targets = replicas.into_iter().map(|replica| order[replica]).collect();
@@ -88,6 +92,9 @@ impl Batch<'_> {
             }
         }
         coordinator.record_read(progress, *slot, key, now);
+        if progress.is_decided_by_proposer() {
+            self.decided_reads.push(operation);
+        }
         let Progress::Read { progress, .. } = std::mem::replace(stage, Progress::Done(Outcome::Read(None).into()))
         else {
             return;
@@ -113,8 +120,9 @@ impl Batch<'_> {
     pub(super) async fn mark_open_writes(&mut self) {
         let open = |(position, OperationState { slot, key, progress }): (usize, &OperationState)| {
             let Progress::Done(Completion::Outcome(Outcome::Read(Some(found)))) = progress else { return None };
-            let is_open =
-                self.coordinator.replica.is_open_write(key, found.version) && !is_on(Mutation::ReadLeavesNoMark);
+            let is_open = self.coordinator.replica.is_open_write(key, found.version)
+                && !self.decided_reads.contains(&position)
+                && !is_on(Mutation::ReadLeavesNoMark);
             is_open.then(|| (position, OpenWrite { slot: *slot, key: key.clone(), version: found.version }))
         };
         let (positions, writes): (Vec<_>, Vec<_>) = self.operations.iter().enumerate().filter_map(open).unzip();

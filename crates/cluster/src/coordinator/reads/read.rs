@@ -7,8 +7,13 @@
 //! first (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995), so that no later read
 //! can go back in time. A long string is written back only after a check that the others still lack its version: mostly
 //! its write has reached them by then.
+//!
+//! The replicas of a busy key differ at every moment. So a read that meets an update under way also asks its proposer.
+//! A record that the proposer has decided needs no write-back, and is the result once R - 1 other replicas have
+//! shown nothing newer.
 
 use ringkv_base::mutation::{Mutation, is_on};
+use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::Quorum;
 use ringkv_base::version::Version;
 use ringkv_peer::ReadRecord;
@@ -59,6 +64,8 @@ pub(crate) enum ReadAction {
     Wait,
     /// Ask these replicas (positions in the order given to [`ReadProgress::new`]).
     Ask(SmallVec<[usize; 5]>),
+    /// Ask this replica for the record that it has decided as a proposer.
+    AskProposer(usize),
     /// Write the record back to these replicas.
     WriteBack(ReadRecord, SmallVec<[usize; 5]>),
     /// Nothing more: the outcome is final.
@@ -83,6 +90,27 @@ impl ReplicaState {
     fn may_reply(&self) -> bool {
         matches!(self, Self::Awaited | Self::Idle { reachable: true })
     }
+
+    /// The version that it has shown, with or without its record.
+    fn version(&self) -> Option<Version> {
+        match self {
+            Self::Found(ReadRecord { version, .. }) | Self::Accepted(version) => Some(*version),
+            Self::Idle { .. } | Self::Awaited | Self::Missing | Self::Failed => None,
+        }
+    }
+}
+
+/// How far the question to the proposer of a busy key has come. A read asks it once.
+#[derive(PartialEq, Eq, Debug)]
+enum Question {
+    Unasked,
+    Awaited,
+    /// The replica at this position has decided this record.
+    Answered(usize, ReadRecord),
+    /// There is no answer that helps.
+    Failed,
+    /// The answer is the outcome.
+    Returned,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -126,6 +154,9 @@ pub(crate) struct ReadProgress {
     found_newer: bool,
     /// The replica that is asked for a newer record than it has shown. Its first reply counts meanwhile.
     asked_again: Option<usize>,
+    /// The replicas that may be asked as proposers, each with its position.
+    proposers: SmallVec<[(usize, NodeNumber); 3]>,
+    question: Question,
     phase: Phase,
     round: u8,
     restarts_left: u8,
@@ -164,6 +195,8 @@ impl ReadProgress {
             ask_first: SmallVec::new(),
             found_newer: false,
             asked_again: None,
+            proposers: SmallVec::new(),
+            question: Question::Unasked,
             phase: Phase::Reading,
             round: 0,
             restarts_left: RESTARTS_MAX,
@@ -199,14 +232,19 @@ impl ReadProgress {
     pub(crate) fn may_speculate(&self) -> bool {
         let may_ask = |replica: &ReplicaState| matches!(replica, ReplicaState::Idle { reachable: true });
         match self.phase {
+            Phase::Reading if self.question == Question::Awaited => true,
             Phase::Reading => self.reads_one() && self.replicas.iter().any(may_ask),
             Phase::Checking { .. } => true,
             Phase::WritingBack { .. } | Phase::Done(_) => false,
         }
     }
 
-    /// A reply takes long: with R = 1, the next action asks one more replica, and a check gives way to the write-back.
+    /// A reply takes long: with R = 1, the next action asks one more replica, and a check or the question to a
+    /// proposer gives way to the write-back.
     pub(crate) fn speculate(&mut self) {
+        if self.question == Question::Awaited {
+            self.question = Question::Failed;
+        }
         self.is_speculating = self.may_speculate();
     }
 
@@ -224,6 +262,16 @@ impl ReadProgress {
     /// Notes which replicas are behind. They refuse a write-back without having anything newer, so they are not asked first.
     pub(crate) fn set_behind(&mut self, behind: impl Iterator<Item = usize>) {
         self.behind.extend(behind);
+    }
+
+    /// Notes which replicas may be asked as proposers, by their positions and nodes.
+    pub(crate) fn set_proposers(&mut self, proposers: impl Iterator<Item = (usize, NodeNumber)>) {
+        self.proposers.extend(proposers);
+    }
+
+    /// Whether the outcome is a record that its proposer has decided, and so is no open plain write.
+    pub(crate) fn is_decided_by_proposer(&self) -> bool {
+        self.question == Question::Returned
     }
 
     /// The first replica that has shown this version, which one must have.
@@ -277,6 +325,14 @@ impl ReadProgress {
         };
     }
 
+    /// Handles the reply of `replica` to [`ReadAction::AskProposer`].
+    pub(crate) fn proposer_answered(&mut self, replica: usize, reply: ReadReply) {
+        self.question = match reply {
+            ReadReply::Found(found) if self.is_brief || !found.lacks_string() => Question::Answered(replica, found),
+            _ => Question::Failed,
+        };
+    }
+
     /// Handles the reply of `replica` to a write-back in this round.
     pub(crate) fn written_back(&mut self, replica: usize, round: u8, reply: WriteBackReply) {
         let Phase::WritingBack { outstanding, holders } = &mut self.phase else { return };
@@ -304,7 +360,7 @@ impl ReadProgress {
     pub(crate) fn next_action(&mut self) -> ReadAction {
         match self.phase {
             Phase::Reading if self.quorum.read == 1 => self.evaluate_first(),
-            Phase::Reading => self.evaluate_quorum(),
+            Phase::Reading => self.evaluate_question().unwrap_or_else(|| self.evaluate_quorum()),
             Phase::Checking { outstanding, holders } => self.evaluate_check(outstanding, holders),
             Phase::WritingBack { outstanding, holders } => self.evaluate_write_back(outstanding, holders),
             Phase::Done(_) => ReadAction::Done,
@@ -383,6 +439,45 @@ impl ReadProgress {
         self.replicas.iter().enumerate().all(|(replica, state)| !state.may_reply() || self.slow.contains(&replica))
     }
 
+    /// R > 1: asks the proposer of an update under way, or returns what it has decided.
+    fn evaluate_question(&mut self) -> Option<ReadAction> {
+        match &self.question {
+            Question::Unasked => {
+                let proposer = self.proposer_to_ask()?;
+                self.question = Question::Awaited;
+                Some(ReadAction::AskProposer(proposer))
+            }
+            Question::Answered(proposer, decided) => {
+                let is_not_newer = |replica: &ReplicaState| match replica {
+                    ReplicaState::Missing => true,
+                    ReplicaState::Found(found) => found.version < decided.version || found == decided,
+                    ReplicaState::Accepted(version) => *version <= decided.version,
+                    _ => false,
+                };
+                let others = self.count(is_not_newer) - u16::from(is_not_newer(&self.replicas[*proposer]));
+                if others + 1 < self.quorum.read && !is_on(Mutation::ProposerIsReadAlone) {
+                    return None;
+                }
+                let outcome = Outcome::Read(Some(decided.clone()));
+                self.question = Question::Returned;
+                Some(self.done(outcome))
+            }
+            Question::Awaited | Question::Failed | Question::Returned => None,
+        }
+    }
+
+    /// The proposer of the newest version so far, if no record of a write quorum has that version. It is known to be
+    /// that of an update if a replica withholds it, or if its writer has shown an older one: the coordinator of a plain
+    /// write stores first.
+    fn proposer_to_ask(&self) -> Option<usize> {
+        let newest = self.replicas.iter().filter_map(ReplicaState::version).max()?;
+        let &(proposer, _) = self.proposers.iter().find(|(_, node)| *node == newest.node())?;
+        let is_withheld = self.newest_found().is_none_or(|found| found.version < newest);
+        let is_confirmed = self.count(|replica| replica.version() == Some(newest)) >= self.quorum.write;
+        let is_proposer_behind = self.replicas[proposer].version().is_some_and(|shown| shown < newest);
+        (is_withheld || is_proposer_behind && !is_confirmed).then_some(proposer)
+    }
+
     /// R > 1: the newest of R records is the result.
     fn evaluate_quorum(&mut self) -> ReadAction {
         let answers = self.reply_count();
@@ -390,6 +485,7 @@ impl ReadProgress {
             let asked = self.ask(usize::from((self.quorum.read - answers).saturating_sub(self.awaited())));
             return match asked.is_empty() {
                 false => ReadAction::Ask(asked),
+                true if self.question == Question::Awaited => ReadAction::Wait,
                 true if answers + self.awaited() < self.quorum.read && !self.may_confirm_accepted() => {
                     self.no_quorum(answers, self.quorum.read)
                 }
@@ -408,14 +504,12 @@ impl ReadProgress {
 
     /// Returns the newest record if a write quorum has it. Otherwise writes it back first.
     fn confirm(&mut self, newest: ReadRecord) -> ReadAction {
-        let holds = |replica: &ReplicaState| match replica {
-            ReplicaState::Found(ReadRecord { version, .. }) | ReplicaState::Accepted(version) => {
-                *version == newest.version
-            }
-            _ => false,
-        };
+        let holds = |replica: &ReplicaState| replica.version() == Some(newest.version);
         let holders = self.count(holds);
         let is_confirmed = holders >= self.quorum.write || is_on(Mutation::NoWriteBack);
+        if !is_confirmed && self.question == Question::Awaited {
+            return ReadAction::Wait;
+        }
         let is_checked_first = self.checks_left > 0 && newest.has_long_string();
         // The write-back needs the string, even if the client does not.
         self.is_brief &= is_confirmed || is_checked_first;

@@ -69,6 +69,23 @@ impl Replica {
         self.store.read_without_use(slot, key, now, |lookup| encode_lookup(lookup, Trees::Whole, out))
     }
 
+    /// Appends the reply to [`PeerRequest::ReadDecided`](ringkv_peer::PeerRequest::ReadDecided).
+    pub(crate) fn read_own_decision(&self, slot: Slot, key: &[u8], now: UnixMs, out: &mut Vec<u8>) {
+        let is_decided = |version: Version| {
+            version.node() == self.number
+                && version.incarnation() == self.incarnation()
+                && (self.decided_ballots.contains(version) || is_on(Mutation::ProposerVouchesForAnyWrite))
+        };
+        let encode = |lookup: Lookup<'_>| {
+            lookup.version().is_some_and(is_decided).then(|| encode_lookup(lookup, Trees::SummarizedWithStrings, out))
+        };
+        match self.may_serve_reads(slot).then(|| self.store.read_decided(slot, key, false, now, encode)) {
+            Some(Ok(Some(None))) => {}
+            Some(Ok(Some(Some(large)))) => large.encode(out),
+            _ => PeerReply::Missing.encode(out),
+        }
+    }
+
     /// Appends the reply to a read that is brief for the keys that `marks` names.
     pub(crate) fn read_brief(&self, from: NodeNumber, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
         let [key] = keys else { return self.read_many(marks, keys, now, out) };

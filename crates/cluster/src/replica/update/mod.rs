@@ -2,6 +2,7 @@
 
 pub(super) mod assignments;
 mod conditional;
+pub(super) mod decided_ballots;
 pub(super) mod forwarded;
 pub(super) mod lagging_keys;
 pub(super) mod limits;

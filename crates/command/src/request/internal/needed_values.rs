@@ -29,6 +29,7 @@ pub(in crate::request) fn of(store: &LocalKvStore, request: &PeerRequest<'_>, no
     let mut needed = Needed { store, now, values: Unloaded::default() };
     match request {
         PeerRequest::Read { key } => needed.add_if(key, |record| is_sent(record, false)),
+        PeerRequest::ReadDecided { key } => needed.add_if(key, |record| is_sent(record, true)),
         PeerRequest::ReadWhole { key }
         | PeerRequest::ReadHeld { key }
         | PeerRequest::Backlog(

@@ -7,12 +7,15 @@
 //!
 //! A missing key is registered before it is read, so that a write leaves a trace even if the key is deleted again.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringkv_base::hash_tags::HashTags;
 use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
 use ringkv_cluster::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, Registration, Seen, WatchedKey,
+    ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, Registration, Seen, StrictReads,
+    WatchedKey,
 };
 use ringkv_cluster::node::Removals;
 use ringkv_store::watch_hash;
@@ -63,7 +66,7 @@ fn watching_quorum(chosen: Quorum, configured: Quorum) -> Quorum {
 
 /// Serves several WATCH commands with one read of all their keys, and returns their replies.
 pub(crate) async fn watch_all(
-    coordinator: &ConsistentHashingKvStore,
+    coordinator: &Arc<ConsistentHashingKvStore>,
     state: &mut SessionState,
     commands: Vec<Vec<Bytes>>,
 ) -> Vec<EncodedReply> {
@@ -81,7 +84,7 @@ pub(crate) async fn watch_all(
 
 /// Finds out for each key what EXEC has to compare.
 async fn look_at(
-    coordinator: &ConsistentHashingKvStore,
+    coordinator: &Arc<ConsistentHashingKvStore>,
     keys: Vec<Bytes>,
     quorum: Quorum,
 ) -> Vec<Result<WatchedKey, QuorumError>> {
@@ -94,7 +97,8 @@ async fn look_at(
     let stamps = Removals { node: &coordinator.node, peers: &*coordinator.peers }.stamp(&of_peers).await;
 
     let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief };
-    let outcomes = coordinator.start_with(quorum, keys.iter().map(read).collect(), replica.wall.now()).wait().await;
+    let reads: Vec<_> = keys.iter().map(read).collect();
+    let outcomes = StrictReads::new(coordinator, quorum, &reads).read(false, replica.wall.now()).await;
     let watched = |((key, registration), outcome): ((Bytes, Registration), Outcome)| {
         let seen = match outcome.into_read()? {
             Some(found) if found.value.is_some() => return Ok(WatchedKey::new(key, Seen::Value(found.version), None)),

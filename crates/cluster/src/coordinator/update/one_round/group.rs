@@ -334,8 +334,12 @@ impl Group {
             }
         }
         let entry = &computed.ledger_entries[self.ledger_entry.clone()];
-        keys.iter().all(|key| replica.may_ack(key.slot))
-            && with_conditional(keys, |keys| replica.store.commit_reserved(keys, ballot, entry, now))
+        let is_stored = keys.iter().all(|key| replica.may_ack(key.slot))
+            && with_conditional(keys, |keys| replica.store.commit_reserved(keys, ballot, entry, now));
+        if is_stored {
+            replica.decided_ballots.insert(ballot);
+        }
+        is_stored
     }
 
     /// The versions with which it has left the keys of one of its updates.
