@@ -90,11 +90,8 @@ impl RequestBatch {
                 reply::ok(&mut writer.out);
                 continue;
             }
-            if pending.kind == ReplyKind::Draft {
-                take_outcomes(&mut outcomes, pending.operations);
+            if settle_draft(&pending, &mut writer, &mut outcomes) {
                 continue;
-            } else if pending.draft_bytes > 0 {
-                writer.skip_until(pending.at + pending.draft_bytes);
             }
             let reply_at = writer.out.len();
             if pending.kind == ReplyKind::Updated {
@@ -168,6 +165,18 @@ impl RequestBatch {
     fn keep_capacity(&mut self, emptied: Vec<PendingReply>, used: usize) {
         self.replies = if emptied.capacity() > REPLIES_KEPT.max(4 * used) { Vec::with_capacity(used) } else { emptied };
     }
+}
+
+/// Returns whether a pending reply is a confirmed draft, and passes over its outcomes. Any other draft is left out.
+#[inline]
+fn settle_draft(pending: &PendingReply, writer: &mut ReplyWriter, outcomes: &mut &[Outcome]) -> bool {
+    let is_confirmed = pending.kind == ReplyKind::Draft;
+    if is_confirmed {
+        take_outcomes(outcomes, pending.operations);
+    } else if pending.draft_bytes > 0 {
+        writer.skip_until(pending.at + pending.draft_bytes);
+    }
+    is_confirmed
 }
 
 /// Counts a failure of `command` if `reply` is an error.
