@@ -1,9 +1,11 @@
 """The part of scripts/smoke.sh that tests a running cluster with redis-py, an ordinary client library.
 
     smoke.py clients --ports PORT...
+    smoke.py cluster-view --ports PORT...
     smoke.py kill --victim ID --dir DIR --restart SCRIPT
 
-`clients` tests the plain client and the cluster client with every node. `kill` kills one node of the cluster with SIGKILL while
+`clients` tests the plain client and the cluster client with every node. `cluster-view` tests only the cluster client.
+`kill` kills one node of the cluster with SIGKILL while
 clients write to and read from the other nodes, restarts it, and checks that it has every acknowledged write. Prints the expected
 and the received value of each failed check, then the number of passed and failed checks. Exits with 1 if any failed.
 """
@@ -176,6 +178,7 @@ def check_cluster_client(ports: list[int]) -> None:
         for key, value in values.items():
             client.set(key, value)
         expect(f"1000 keys through RedisCluster from {port}", list(values.values()), [client.get(key) for key in values])
+        expect("the keys that it lists", sorted(values), sorted(key.decode() for key in client.scan_iter(f"py:cluster:{port}:*", 1000)))
         expect("the same through a plain client", list(values.values()), plain_client(ports[0]).mget(list(values)))
         client.close()
 
@@ -240,6 +243,12 @@ def run_clients(arguments: argparse.Namespace) -> int:
     """Runs the group `clients`."""
     ports = arguments.ports
     return run_checks("clients", [(check.__name__, lambda check=check: check(ports)) for check in CLIENT_CHECKS])
+
+
+def run_cluster_view(arguments: argparse.Namespace) -> int:
+    """Runs the group `cluster-view`."""
+    checks = [check_cluster_client, check_cluster_multi_key, check_cluster_pipeline]
+    return run_checks("cluster-view", [(check.__name__, lambda check=check: check(arguments.ports)) for check in checks])
 
 
 # ---- killing a node under load ----
@@ -424,6 +433,9 @@ def main() -> int:
     clients = groups.add_parser("clients")
     clients.add_argument("--ports", type=int, nargs="+", required=True)
     clients.set_defaults(run=run_clients)
+    cluster_view = groups.add_parser("cluster-view")
+    cluster_view.add_argument("--ports", type=int, nargs="+", required=True)
+    cluster_view.set_defaults(run=run_cluster_view)
     kill = groups.add_parser("kill")
     kill.add_argument("--victim", required=True)
     kill.add_argument("--dir", required=True)

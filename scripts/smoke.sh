@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Smoke test of clusters of three and of five nodes with the tools that users have: redis-cli, redis-benchmark and redis-py. Starts
+# Smoke test of clusters of three to five nodes with the tools that users have: redis-cli, redis-benchmark and redis-py. Starts
 # each cluster with start_cluster.sh on free ports and stops it with stop_cluster.sh. Kills one of three nodes under load and
 # restarts it. Compares error texts with those of a redis-server, the reference server. Prints for each failed check what was
 # expected and what was received.
@@ -222,8 +222,6 @@ check_benchmark() {
 check_benchmarks() {
     check_benchmark "${PORTS[0]}"
     check_benchmark "${PORTS[-1]}" -P 16
-    check_benchmark "${PORTS[0]}" --cluster
-    check_benchmark "${PORTS[-1]}" --cluster -P 16
 }
 
 # ---- redis-py ----
@@ -282,6 +280,15 @@ check_five() {
     check_stopping
 }
 
+# In the view `cluster` each node is a master. redis-benchmark --cluster needs more than one.
+check_cluster_view() {
+    RINGKV_CLIENT_VIEW=cluster start_cluster 4
+    check_benchmark "${PORTS[0]}" --cluster
+    check_benchmark "${PORTS[-1]}" --cluster -P 16
+    python_checks 300 cluster-view --ports "${PORTS[@]}"
+    check_stopping
+}
+
 # print_logs STATUS: prints the end of each log if a check failed. clean_up calls it.
 print_logs() {
     local log
@@ -307,6 +314,7 @@ main() {
     start_redis ''
     check_three
     check_five
+    check_cluster_view
     say "smoke: $PASSED passed, $FAILED failed"
     ((FAILED == 0))
 }

@@ -54,7 +54,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from measure.basics import build_preload, slots_by
+from measure.basics import build_preload, masters, slots_by
 
 HOST = "127.0.0.1"
 KEYS = 100_000
@@ -317,14 +317,7 @@ class Node:
 
     def first_slots(self) -> set[int]:
         """The slots whose first replica is this node."""
-        with socket.create_connection((HOST, self.port), timeout=SECONDS_MAX) as connection:
-            connection.sendall(encode(b"CLUSTER", b"NODES"))
-            with connection.makefile("rb") as reply:
-                lines = reply.read(int(reply.readline()[1:])).decode().splitlines()
-        ranges = [field.split("-") for line in lines if "myself" in line for field in line.split()[8:]]
-        if not ranges:
-            sys.exit(f"budget.py: CLUSTER NODES gives the node no slots: {lines}")
-        return {slot for ends in ranges for slot in range(int(ends[0]), int(ends[-1]) + 1)}
+        return {slot for first, last, port in masters(self.port) if port == self.port for slot in range(first, last + 1)}
 
     def send_to_valgrind(self, *words: str) -> None:
         """Sends a command to valgrind. Where vgdb may not trace the process, valgrind sees the command only when the node does

@@ -91,6 +91,8 @@ async function checkCluster() {
   await Promise.all(range(1000).map((number) => client.set(`ioc:${number}`, number)));
   expect("1000 keys", range(1000).map(String), await Promise.all(range(1000).map((number) => client.get(`ioc:${number}`))));
   expect("nodes that are learnt", [...ports].sort(), client.nodes("all").map((node) => node.options.port).sort());
+  const listed = await Promise.all(client.nodes("master").map((node) => node.keys("ioc:[0-9]*")));
+  expect("the keys of all masters", 1000, listed.flat().length);
   await client.set("ioc:large", LARGE, "PX", 1_000_000);
   expect("10 MB", LARGE, await client.getBuffer("ioc:large"));
   await client.del("ioc:large");

@@ -116,7 +116,8 @@ async function checkCluster() {
     const client = await cluster(ports.slice(0, 1), { RESP });
     await Promise.all(range(1000).map((number) => client.set(`nrc:${number}`, String(number))));
     expect("1000 keys", range(1000).map(String), await Promise.all(range(1000).map((number) => client.get(`nrc:${number}`))));
-    expect("masters that are learnt", [...ports].sort(), client.masters.map((node) => node.port).sort());
+    expect("masters", 1, client.masters.length);
+    expect("nodes that are learnt", [...ports].sort(), [...client.masters, ...client.replicas].map((node) => node.port).sort());
     await client.set("nrc:large", LARGE, { expiration: { type: "PX", value: 1_000_000 } });
     expect("10 MB", LARGE, await bytes(client).get("nrc:large"));
     await client.del("nrc:large");

@@ -335,6 +335,11 @@ impl ReportExchange for Monitor {
         self.changed.notify_one();
         Ok(own)
     }
+
+    fn master(&self) -> Option<NodeNumber> {
+        let view = &self.views().configured;
+        view.is_up.then_some(view.master.number)
+    }
 }
 
 /// Sends this node's report to the peers that lack it.

@@ -118,7 +118,7 @@ fn a_node_that_hangs_is_shown_as_down_and_alive_when_it_goes_on() {
     let nodes = poll("its view", TIMEOUT, || {
         let nodes = client.ask(&["CLUSTER", "NODES"]).text();
         let line = nodes.lines().find(|line| line.contains(&address(&cluster, 2))).unwrap();
-        let is_down = line.contains(" master,fail - 0 ") && line.ends_with(" disconnected");
+        let is_down = line.contains(" slave,fail ") && line.ends_with(" disconnected");
         is_down.then_some(nodes)
     });
     let living = nodes.lines().find(|line| line.contains(&address(&cluster, 1))).unwrap();

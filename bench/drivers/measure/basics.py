@@ -1,15 +1,18 @@
 """The machine, the processes of a server, and single requests to it."""
 
+import binascii
+import itertools
 import os
 import re
 import socket
 import subprocess
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 HOST = "127.0.0.1"
+SLOTS = 16384
 CLIENTS = 50
 VALUE_BYTES = 64
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -106,12 +109,30 @@ def info(port: int, section: str = "default") -> dict[str, str]:
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
 
 
+def masters(port: int) -> list[tuple[int, int, int]]:
+    """The first and the last slot of each range, and the port of its first replica."""
+    with socket.create_connection((HOST, port), timeout=END_SECONDS_MAX) as connection, connection.makefile("rb") as replies:
+        connection.sendall(b"CLIENT VIEW cluster\r\nCLUSTER SLOTS\r\n")
+        # A Redis Cluster has no other view.
+        with suppress(ErrorReply):
+            read_reply(replies)
+        ranges: Any = read_reply(replies)
+    return [(int(first), int(last), int(node[1])) for first, last, node, *_ in ranges]
+
+
+def replicas(port: int, keys: Iterable[str]) -> list[list[str]]:
+    """For each key, the names of the nodes that keep it, according to `ringkv ring`."""
+    command = [info(port, "server")["executable"], "ring", "--addr", f"{HOST}:{port}", *(f"--key={key}" for key in keys)]
+    lines = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
+    return [line.rpartition(" on ")[2].split(", ") for line in lines if line.startswith('key "')]
+
+
 def slots_by(port: int, wanted: str) -> list[str]:
-    """Ranges of slots according to CLUSTER SLOTS: those of which the node at this port is the first replica ("first"), or of which it
-    has no copy ("none")."""
-    ranges = []
-    for first, last, *nodes in ask(port, "CLUSTER", "SLOTS"):
-        ports = [node[1] for node in nodes]
-        if ports[0] == port if wanted == "first" else port not in ports:
-            ranges.append(f"{first}-{last}")
-    return ranges
+    """Ranges of slots: those of which the node at this port is the first replica ("first"), or of which it has no copy ("none")."""
+    if wanted == "first":
+        return [f"{first}-{last}" for first, last, master in masters(port) if master == port]
+    key_of = {binascii.crc_hqx(b"%d" % number, 0) % SLOTS: str(number) for number in range(20 * SLOTS)}
+    name = info(port, "ring")["node_id"]
+    is_kept = [name in names for names in replicas(port, (key_of[slot] for slot in range(SLOTS)))]
+    runs = (list(run) for has_copy, run in itertools.groupby(range(SLOTS), is_kept.__getitem__) if not has_copy)
+    return [f"{run[0]}-{run[-1]}" for run in runs]

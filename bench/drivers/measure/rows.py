@@ -2,8 +2,9 @@
 
 from dataclasses import dataclass, replace
 
+from measure.basics import SLOTS
 from measure.load import KEYS_PER_SLOT, Load
-from measure.servers import SLOTS, Redis, Ringkv
+from measure.servers import Redis, Ringkv
 
 FEW_KEYS, KEYS, MANY_KEYS, LARGE_VALUES = 10_000, 100_000, 2_000_000, 1_000
 # Skew of the rows that have one, as in the Yahoo! Cloud Serving Benchmark.
@@ -152,7 +153,7 @@ def beside_cluster() -> list[Row]:
     for command, text in (("set", "SET W=2"), ("get", "GET R=1")):
         for pipeline in (1, 16):
             load = Load(command, pipeline, KEYS, benchmark="cluster")
-            rows.append(Row(f"{text}, by redis-benchmark --cluster", THREE, load, SHARDED))
+            rows.append(Row(f"{text}, by redis-benchmark --cluster", replace(THREE, client_view="cluster"), load, SHARDED))
     return rows
 
 

@@ -12,13 +12,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from measure.basics import HOST, TICKS_PER_SECOND, ask, child, info, resident_bytes, ticks
+from measure.basics import HOST, SLOTS, TICKS_PER_SECOND, ask, child, info, resident_bytes, ticks
 
 READY_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 10
 # Attempts to start a server: another process may take a port between the check and the start.
 START_TRIES = 5
-SLOTS = 16384
 SCRIPTS = Path(__file__).resolve().parents[3] / "scripts"
 
 
@@ -42,6 +41,8 @@ class Ringkv:
     is_synced: bool = False
     # Whether it has a directory and `appendfsync everysec`, instead of no disk.
     has_disk: bool = False
+    # Its `client_view`.
+    client_view: str = "mixed"
 
     def text(self) -> str:
         """Its description in the tables."""
@@ -63,6 +64,7 @@ class Ringkv:
             lines += ["[server]", 'appendfsync = "everysec"']
         else:
             lines += ["[server]", "in_memory = true"]
+        lines.append(f'client_view = "{self.client_view}"')
         for number in range(self.nodes):
             lines += ["[[nodes]]", f'id = "node-{number + 1}"', f'addr = "{HOST}:{base_port + number}"']
             if self.round_trip_us:

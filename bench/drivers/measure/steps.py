@@ -11,10 +11,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from measure.basics import HOST, VALUE_BYTES, ask, info
-from measure.servers import SLOTS, Server, wait_for
+from measure.basics import HOST, SLOTS, VALUE_BYTES, ask, info, masters
+from measure.servers import Server, wait_for
 
 CLIENTS_PER_NODE = 32
 QUEUES_PER_NODE = 2
@@ -78,8 +77,7 @@ def by_first_replica(server: Server, names: list[str]) -> dict[int, list[str]]:
     """For each port, the names of which its server is the first replica."""
     if len(server.ports) == 1:
         return {server.ports[0]: names}
-    ranges: Any = ask(server.ports[0], "CLUSTER", "SLOTS")
-    ports = {slot: int(node[1]) for first, last, node, *_ in ranges for slot in range(int(first), int(last) + 1)}
+    ports = {slot: port for first, last, port in masters(server.ports[0]) for slot in range(first, last + 1)}
     shares = defaultdict(list)
     for name in names:
         shares[ports[binascii.crc_hqx(name.strip("{}").encode(), 0) % SLOTS]].append(name)

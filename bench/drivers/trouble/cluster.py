@@ -9,9 +9,8 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
-from measure.basics import HOST, TICKS_PER_SECOND, ErrorReply, ask, info, ticks
+from measure.basics import HOST, TICKS_PER_SECOND, ErrorReply, ask, info, replicas, ticks
 from measure.servers import free_base_port, kill_all
 
 from trouble.plan import PATIENCE_SECONDS, Failure, Plan, until
@@ -107,10 +106,7 @@ class Cluster:
 
     def replicas(self, key: str) -> list[int]:
         """The nodes that keep a key."""
-        slot = self.number(min(self.nodes), "CLUSTER", "KEYSLOT", key)
-        ranges: Any = ask(self.ports()[0], "CLUSTER", "SLOTS")
-        replicas = next(replicas for first, last, *replicas in ranges if first <= slot <= last)
-        return [(port - self.base_port) % self.places for _, port, *_ in replicas]
+        return [int(name.removeprefix("node-")) for name in replicas(self.ports()[0], [key])[0]]
 
     def is_ready(self) -> bool:
         """Whether the running nodes are linked with each other and no others, are ready, and change no members."""

@@ -44,7 +44,7 @@ const LEGEND: &str = "\
 primary, all    largest share / mean: of the slots that a node is asked first for, of all slots that it keeps
 join, leave     copies of slots that move to other nodes, in parts of all copies; ideal: what none could do with less
 primary join, leave  slots that change the node asked first, over the ideal
-ranges, SLOTS   of the reply to CLUSTER SLOTS
+ranges, SLOTS   of the reply to CLUSTER SLOTS in the view `cluster`
 config, read    length of the shortest cluster.toml, and the time to read and check it
 memory, build   what a node keeps of the ring, and the time to compute it; lookup: to find the nodes of a slot
 ";
@@ -176,7 +176,7 @@ fn measured(size: u16, (virtual_nodes, factor): (u32, u16), name: impl Fn(u16) -
         all,
         join: moved(&here, &joined),
         leave,
-        ranges: ring.ranges().count(),
+        ranges: master_ranges(ring).len(),
         slots_bytes: slots_bytes(ring),
         config_bytes,
         config_ms,
@@ -212,21 +212,27 @@ fn largest_to_mean(shares: &[Share]) -> (f64, f64) {
     (ratio(&|share| share.primary_slots.into()), ratio(&kept))
 }
 
+/// The first and the last slot of each range with the same first replica.
+fn master_ranges(ring: &HashRing) -> Vec<[u16; 2]> {
+    let ranges: Vec<_> = ring.ranges().map(|(first, last, list)| (first, last, list.as_slice()[0])).collect();
+    let runs = ranges.chunk_by(|one, next| one.2 == next.2);
+    runs.map(|run| [run[0].0.number(), run[run.len() - 1].1.number()]).collect()
+}
+
 /// The length of the reply to CLUSTER SLOTS, in RESP2 and with IPv4 addresses.
 fn slots_bytes(ring: &HashRing) -> usize {
+    let ranges = master_ranges(ring);
     let mut out = Vec::new();
-    reply::array(&mut out, ring.ranges().count());
-    for (first, last, list) in ring.ranges() {
-        reply::array(&mut out, 2 + list.len());
-        reply::integer(&mut out, first.number().into());
-        reply::integer(&mut out, last.number().into());
-        for _ in list.iter() {
-            reply::array(&mut out, 4);
-            reply::bulk(&mut out, b"10.0.100.100");
-            reply::integer(&mut out, 6379);
-            reply::bulk(&mut out, &[b'0'; 40]);
-            reply::map(&mut out, Protocol::Resp2, 0);
-        }
+    reply::array(&mut out, ranges.len());
+    for [first, last] in ranges {
+        reply::array(&mut out, 3);
+        reply::integer(&mut out, first.into());
+        reply::integer(&mut out, last.into());
+        reply::array(&mut out, 4);
+        reply::bulk(&mut out, b"10.0.100.100");
+        reply::integer(&mut out, 6379);
+        reply::bulk(&mut out, &[b'0'; 40]);
+        reply::map(&mut out, Protocol::Resp2, 0);
     }
     out.len()
 }

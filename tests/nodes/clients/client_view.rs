@@ -41,6 +41,45 @@ fn run_tool(arguments: &str, cluster: &Cluster) -> Vec<u8> {
     output.stdout
 }
 
+/// The ports of the master and of the replicas of each range in CLUSTER SLOTS.
+fn slot_map(client: &mut RawClient) -> Vec<Vec<u16>> {
+    let elements = |reply: &Reply| if let Reply::Array(elements) = reply { elements.clone() } else { Vec::new() };
+    let port = |node: &Reply| u16::try_from(integer(&elements(node)[1])).unwrap();
+    elements(&ask(client, "CLUSTER SLOTS"))
+        .iter()
+        .map(|range| elements(range)[2..].iter().map(port).collect())
+        .collect()
+}
+
+#[test]
+fn by_default_cluster_clients_see_one_shard_and_count_each_key_and_subscriber_once() {
+    let mut cluster = start(4, "mixed");
+    let mut subscriber = cluster.node(3).client();
+    ask(&mut subscriber, "SUBSCRIBE news");
+    let mut clients = [0, 1, 2, 3].map(|node| cluster.node(node).client());
+    wait_until("all nodes name the first", || clients.iter_mut().all(|client| slot_map(client) == [&*cluster.ports]));
+    for key in (0..20).map(|number| format!("key:{number}")) {
+        let master = &mut clients[0];
+        assert_eq!(master.ask(&["SET", &key, "1"]), Reply::ok());
+        let slot = integer(&master.ask(&["CLUSTER", "KEYSLOT", &key]));
+        assert_eq!(ask(master, &format!("CLUSTER COUNTKEYSINSLOT {slot}")), Reply::Integer(1));
+        assert_eq!(texts(&ask(master, &format!("CLUSTER GETKEYSINSLOT {slot} 9"))), [key]);
+    }
+    for (command, counts) in [("READONLY", [1, 0, 0, 0]), ("READWRITE", [1; 4])] {
+        for (client, count) in clients.iter_mut().zip(counts) {
+            assert_eq!(ask(client, command), Reply::ok());
+            let expected = Reply::Array(vec![Reply::bulk("news"), Reply::Integer(count)]);
+            assert_eq!(ask(client, "PUBSUB NUMSUB news"), expected, "{command}");
+        }
+    }
+
+    cluster.kill(0);
+    wait_until("the next node is the master", || slot_map(&mut clients[3]) == [&cluster.ports[1..]]);
+    assert_eq!(ask(&mut clients[3], "CLIENT VIEW cluster"), Reply::ok());
+    let spread: BTreeSet<_> = slot_map(&mut clients[3]).into_iter().collect();
+    assert_eq!(spread, cluster.ports[1..].iter().map(|&port| vec![port]).collect());
+}
+
 #[test]
 fn a_single_view_has_no_slot_map_but_the_tools_work() {
     let cluster = start(3, "single");
@@ -52,7 +91,7 @@ fn a_single_view_has_no_slot_map_but_the_tools_work() {
     for tool in ["status --wait ready", "ring"] {
         assert!(!run_tool(tool, &cluster).is_empty());
     }
-    assert!(ask(&mut client, "CLIENT VIEW cluster").is_error("ERR a connection can have"));
+    assert!(ask(&mut client, "CLIENT VIEW other").is_error("ERR a connection can have"));
     assert_eq!(ask(&mut client, "CLIENT VIEW MIXED"), Reply::ok());
     assert_eq!(ask(&mut client, "CLUSTER NODES").text().lines().count(), 3);
     ask(&mut client, "RESET");

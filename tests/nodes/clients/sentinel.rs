@@ -179,8 +179,13 @@ fn a_failover_moves_the_clients_also_to_a_node_without_a_sentinel_port() {
     wait_until("another node is known to be ready", || {
         ask(&mut sentinel(&cluster, 0), "SENTINEL FAILOVER mymaster") == Reply::ok()
     });
-    assert_ne!(agreed_master(&cluster, &[0], None), old);
+    let new = agreed_master(&cluster, &[0], None);
+    assert_ne!(new, old);
     assert!(client.is_closed());
+    let is_new_master = |line: &str| line.contains(&format!(":{}@", cluster.ports[new])) && line.ends_with(" 0-16383");
+    wait_until("cluster clients are sent there, too", || {
+        (0..3).all(|node| ask(&mut cluster.node(node).client(), "CLUSTER NODES").text().lines().any(is_new_master))
+    });
     assert_eq!(ask(&mut cluster.node(old).client(), "SET still written"), Reply::ok());
 }
 

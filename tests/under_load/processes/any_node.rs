@@ -253,7 +253,7 @@ fn a_million_arguments_find_their_replicas_and_let_others_through() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_aware_client_goes_straight_to_a_replica() {
-    let cluster = five(1);
+    let cluster = Cluster::start(&Layout { server: "client_view = 'cluster'".into(), read_quorum: 1, ..Layout::of(5) });
     let address = format!("redis://127.0.0.1:{}", cluster.ports[0]);
     let builder = ClusterClient::builder([address]).connection_timeout(TIMEOUT).response_timeout(TIMEOUT);
     let client = builder.build().expect("a good address");

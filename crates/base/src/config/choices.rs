@@ -134,12 +134,12 @@ choice! {
 choice! {
     /// What the cluster looks like to clients, which no server can tell from their requests.
     ClientView {
-        /// Like one Redis that also has a slot map: each node answers for the whole cluster.
+        /// Like one Redis, and to cluster clients like one shard: each node answers for the whole cluster.
         #[default]
         Mixed = "mixed",
         /// Like one Redis, for clients behind a balancer: no slot map, and one list of clients.
         Single = "single",
-        /// Like a Redis Cluster, for clients that add up the replies of all masters.
+        /// Like a Redis Cluster in which each node is a shard, and answers for its share.
         Cluster = "cluster",
     }
 }

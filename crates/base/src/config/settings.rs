@@ -206,7 +206,7 @@ server_settings! {
     /// The address of the dashboard, metrics, health checks and the JSON interface.
     http: Option<String> = None, Text::new("ADDR", "host:port").checked_by(parse_http_address),
         of_machine(), heading(SERVING), page("http.md");
-    /// What the cluster looks like to clients: one Redis with a slot map, one Redis behind a balancer, or a Redis Cluster.
+    /// What the cluster looks like to clients: one Redis or one shard, one Redis behind a balancer, or a shard for each node.
     client_view: ClientView = ClientView::default(), Kind::Choice(ClientView::WORDS),
         heading(SERVING), page("clients.md#what-the-cluster-looks-like");
     /// Whether a client gets NOQUORUM and INDETERMINATE as replies, or its connection is closed in their place.

@@ -27,8 +27,6 @@ pub(super) struct Facts {
     pub(super) weak: Vec<String>,
     pub(super) has_only_tls: bool,
     pub(super) has_http: bool,
-    /// Whether `client_view` says what clients expect.
-    pub(super) has_view: bool,
 }
 
 pub(super) fn is_weak(password: &str) -> bool {
@@ -91,10 +89,6 @@ impl Facts {
                 "connections can be unencrypted; set `tls_port` to the node's own port, with `tls_replication` in a cluster",
             ),
             (!self.has_http, "there are no metrics and no alerts; set `http`"),
-            (
-                is_cluster && !self.has_view,
-                "libraries may take the nodes for another kind of server; set `client_view` to \"single\" or \"cluster\"",
-            ),
         ];
         let weak = self.weak.iter().map(|what| {
             format!(

@@ -47,7 +47,6 @@ pub(super) fn check(addresses: &[String], access: &Access) -> Result<Checked, Fa
             .collect(),
         has_only_tls: has(Safeguard::OnlyTls),
         has_http: has(Safeguard::Http),
-        has_view: is_set("client_view", "mixed"),
     };
     let mut findings = facts.findings();
     findings.extend(

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringkv_base::config::{ClientView, ClusterConfig, LoadedConfig, MaxmemoryClients, Secret, ServerConfig};
+use ringkv_base::config::{ClusterConfig, LoadedConfig, MaxmemoryClients, Secret, ServerConfig};
 use ringkv_base::health::warnings::certificate_warning;
 use ringkv_base::time::WallClock;
 use ringkv_base::tls::Tls;
@@ -114,7 +114,6 @@ fn facts(LoadedConfig { cluster, server }: &LoadedConfig, nodes: &[ServerConfig]
             .collect(),
         has_only_tls: nodes.iter().zip(&cluster.nodes).all(|(settings, node)| settings.tls_port == Some(node.port())),
         has_http: nodes.iter().all(|node| node.http.is_some()),
-        has_view: nodes.iter().all(|node| node.client_view != ClientView::Mixed),
     }
 }
 

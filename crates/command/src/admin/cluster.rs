@@ -1,12 +1,15 @@
 //! CLUSTER: describes the ring in the terms of Redis Cluster.
 //!
-//! From these replies a cluster-aware client learns which node keeps a slot, and sends its requests there, which saves
-//! a hop between nodes. This is optional: any node serves any key and never redirects a client. Redis Cluster has one
-//! master per slot, and replicas that take no writes; here all replicas of a slot are equal. The "master" is therefore
-//! the first node of the slot's preference list that this node can reach. When a node dies, clients that refresh their
-//! slot map get the next one, without a failover. Nodes that this node cannot reach come last where Redis lists failed
-//! nodes too (NODES, SHARDS), and are left out where it does not (SLOTS). A node that is slow to reply is marked
-//! `fail?`, as in Redis, and keeps its place, because it may recover in a moment.
+//! Any node serves any key and never redirects a client, so the roles in these replies are only advice. But cluster
+//! clients add up the keys and subscribers of all masters, and plain clients ask one node for all of them.
+//!
+//! * The default view suits both. It shows one shard, whose replicas tell a client where to go when the master dies.
+//! * In the view `cluster`, the master of a slot is the first node of its preference list that this node can reach. That
+//!   saves a hop between nodes, and each node counts only its share (`client/share.rs`).
+//!
+//! When a master dies, clients that refresh their slot map get the next one, without a failover. Nodes that this node
+//! cannot reach are listed where Redis lists failed nodes too (NODES, SHARDS), and are left out where it does not (SLOTS).
+//! A node that is slow to reply is marked `fail?`, as in Redis, and keeps its place, because it may recover in a moment.
 //!
 //! A node's id is 40 hexadecimal digits derived from its name, so all nodes show the same ids.
 
@@ -16,6 +19,7 @@ mod links;
 pub(crate) mod specs;
 mod view;
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use redis_protocol::resp3::types::VerbatimStringFormat;
@@ -24,7 +28,7 @@ use ringkv_base::config::ClientView;
 use ringkv_base::database::name_of;
 use ringkv_base::ring::{NodeNumber, Slot, Token};
 use ringkv_base::time::UnixMs;
-use ringkv_base::topology;
+use ringkv_base::topology::{self, Topology};
 use ringkv_cluster::coordinator::ScanRange;
 use ringkv_peer::LinkStatus;
 
@@ -32,6 +36,7 @@ use crate::errors::CommandError;
 use crate::integer::parse_i64;
 use crate::request::context::{Context, Flow};
 use crate::request::deferred::DeferredContext;
+use crate::server::Server;
 
 use view::{ClusterView, Member, MemberHealth};
 
@@ -43,11 +48,11 @@ pub(crate) fn key_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     Ok(context.integer(Slot::of_key(context.request.arg(2)).number().into()))
 }
 
-/// CLUSTER COUNTKEYSINSLOT: the number of keys of a slot; 0 if this node is not a replica of the slot.
+/// CLUSTER COUNTKEYSINSLOT: the number of keys of a slot; 0 if this node does not [list](lists_slot) them.
 pub(crate) fn count_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let number = parse_i64(context.request.arg(2)).ok_or(CommandError::NotAnInteger)?;
     let slot = u16::try_from(number).ok().and_then(Slot::new).ok_or(CommandError::InvalidSlot)?;
-    if !context.server.coordinator.is_replica(slot) {
+    if !lists_slot(context.server, context.state.view, slot) {
         return Ok(context.integer(0));
     }
     Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
@@ -58,8 +63,8 @@ pub(crate) fn count_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comm
     }))
 }
 
-/// CLUSTER GETKEYSINSLOT: keys of a slot, in no particular order; none if this node is not a replica of the slot. It
-/// returns as many as requested, but at most [`LISTED_KEYS_MAX`].
+/// CLUSTER GETKEYSINSLOT: keys of a slot, in no particular order; none if this node does not [list](lists_slot)
+/// them. It returns as many as requested, but at most [`LISTED_KEYS_MAX`].
 pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let [slot, count] = [2, 3].map(|position| parse_i64(context.request.arg(position)));
     let (slot, count) = slot.zip(count).ok_or(CommandError::NotAnInteger)?;
@@ -68,7 +73,7 @@ pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comman
     Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move {
             let mut names = Vec::new();
-            if count > 0 && server.coordinator.is_replica(slot) {
+            if count > 0 && lists_slot(server, state.view, slot) {
                 let take = |key: &[u8]| {
                     names.push(name_of(key).to_vec());
                     names.len() < count
@@ -84,15 +89,34 @@ pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comman
     }))
 }
 
-/// CLUSTER REPLICAS: an empty list, since every node is a master. The id must be that of a node.
+/// Whether this node tells a client with this `view` of the keys of a slot. The master of the only shard has to, for any slot.
+fn lists_slot(server: &Server, view: ClientView, slot: Slot) -> bool {
+    view != ClientView::Cluster || server.coordinator.is_replica(slot)
+}
+
+/// CLUSTER REPLICAS: the lines of CLUSTER NODES for the replicas of a master.
 pub(crate) fn replicas(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let id = context.request.arg(2);
     let members = context.server.replica.topology.members();
-    if !members.iter().any(|member| hex_node_id(member.node.id.as_str()).as_bytes() == id) {
-        return Err(CommandError::unknown_node(id));
+    let member = members.iter().find(|member| hex_node_id(member.node.id.as_str()).as_bytes() == id);
+    let node = member.ok_or_else(|| CommandError::unknown_node(id))?.number;
+    let lines = view(context)?.replica_lines(node);
+    let lines = lines.ok_or_else(|| CommandError::text("ERR The specified node is not a master"))?;
+    reply::array(&mut context.batch.out, lines.len());
+    for line in lines {
+        reply::bulk(&mut context.batch.out, line.as_bytes());
     }
-    reply::array(&mut context.batch.out, 0);
     Ok(Flow::Next)
+}
+
+/// READONLY and READWRITE, by which a cluster client says whether it takes this node for a replica.
+pub(crate) fn set_read_only(context: &mut Context<'_>, is_read_only: bool) -> Result<Flow, CommandError> {
+    // A PUBSUB earlier in the batch has not been served yet, and depends on the present value.
+    if context.state.is_read_only != is_read_only && context.batch.has_joined() {
+        return Ok(Flow::Barrier);
+    }
+    context.state.is_read_only = is_read_only;
+    Ok(context.ok())
 }
 
 /// CLUSTER LINKS: the connections between this node and the others.
@@ -105,6 +129,15 @@ pub(crate) fn links(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn my_id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let replica = &context.server.replica;
     let id = hex_node_id(replica.topology.name(replica.number));
+    Ok(context.bulk(id))
+}
+
+/// CLUSTER MYSHARDID: this node's id if it is a shard of its own, and else one that all nodes have.
+pub(crate) fn my_shard_id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    if context.state.view == ClientView::Cluster {
+        return my_id(context);
+    }
+    let id = hex_node_id(&context.server.replica.config.name);
     Ok(context.bulk(id))
 }
 
@@ -165,19 +198,32 @@ fn view(context: &Context<'_>) -> Result<ClusterView, CommandError> {
             id: hex_node_id(node.id.as_str()),
             host,
             port,
-            health: health(context, number),
+            health: health(server, number),
             ping_sent,
             pong_received,
         }
     };
     let topology = &*replica.topology;
     let members = topology.members().iter().map(member).collect();
-    Ok(ClusterView::new(members, replica.number, topology.ring.ranges()).in_epoch(topology.epoch))
+    let only_master = (context.state.view == ClientView::Mixed).then(|| only_master(server, topology));
+    let view = ClusterView::new(members, replica.number, topology.ring.ranges());
+    Ok(view.in_epoch(topology.epoch).with_only_master(only_master))
+}
+
+/// The master of the default view's only shard. It is the one that the Sentinel ports name, if there are any and this node
+/// reaches it. Otherwise it is the first member that is in sync, or at least up.
+pub(crate) fn only_master(server: &Server, topology: &Topology) -> NodeNumber {
+    let named = server.sentinel.get().and_then(Weak::upgrade).and_then(|monitor| monitor.master());
+    let rank = |&node: &NodeNumber| {
+        let health = health(server, node);
+        (health == MemberHealth::Failed, Some(node) != named, health == MemberHealth::Loading)
+    };
+    topology.numbers().min_by_key(rank).unwrap_or(server.replica.number)
 }
 
 /// How this node sees `node`.
-fn health(context: &Context<'_>, node: NodeNumber) -> MemberHealth {
-    let coordinator = &context.server.coordinator;
+fn health(server: &Server, node: NodeNumber) -> MemberHealth {
+    let coordinator = &server.coordinator;
     let is_me = node == coordinator.replica.number;
     let is_syncing =
         if is_me { coordinator.replica.syncing.count() > 0 } else { coordinator.replica.is_peer_syncing(node) };
@@ -296,6 +342,10 @@ mod tests {
     fn nodes_see_themselves_and_their_links() {
         let mut bench = TestBench::three_nodes();
         bench.peers.set(NodeNumber(1), true);
+        let text = bench.ask("CLUSTER NODES");
+        assert!(text.contains(" 127.0.0.1:7002@7002 master - 0 0 0 connected 0-16383\n"), "{text}");
+        assert_eq!(text.matches(&hex_node_id("node-2")).count(), 3, "the others are its replicas: {text}");
+        bench.ask("CLIENT VIEW cluster");
         let text = bench.ask("CLUSTER NODES");
         let id = hex_node_id("node-1");
         assert!(text.contains(&format!("{id} 127.0.0.1:7001@7001 myself,master,loading - 0 0 0 connected ")), "{text}");

@@ -1,4 +1,4 @@
-//! How the command RSENTINEL reaches the module `sentinel`, which is in a higher layer.
+//! How the commands RSENTINEL and CLUSTER reach the module `sentinel`, which is in a higher layer.
 
 use ringkv_base::ring::NodeNumber;
 
@@ -9,4 +9,7 @@ pub trait ReportExchange: Send + Sync {
     /// # Errors
     /// If `report` is none.
     fn exchange(&self, from: NodeNumber, report: &[u8]) -> serde_json::Result<Vec<u8>>;
+
+    /// The node that the Sentinel ports name under `sentinel_master_name`, if they name one.
+    fn master(&self) -> Option<NodeNumber>;
 }

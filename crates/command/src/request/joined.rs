@@ -15,7 +15,7 @@ use crate::admin::client::registry::Client;
 use crate::admin::client::state::SessionState;
 use crate::data::key::objects::idle_times;
 use crate::server::Server;
-use crate::services::pubsub::query::count_subscribers;
+use crate::services::pubsub::query::{Scope, count_subscribers};
 use crate::services::scripting::subscribers;
 use crate::services::search::searching::search_all;
 use crate::services::transaction::watch::watch_all;
@@ -43,7 +43,7 @@ pub fn serve_joined<'a>(
             }
         }
         batch.add_whole_replies(watch_all(&server.coordinator, state, watches).await);
-        batch.add_whole_replies(count_subscribers(server, state.view, &counts).await);
+        batch.add_whole_replies(count_subscribers(server, Scope::of(server, state), &counts).await);
         batch.add_whole_replies(idle_times(server, state, &idle_keys).await);
         if !confirmations.is_empty() {
             if let Some(reported) = subscribers::reported(&server.coordinator) {

@@ -151,6 +151,7 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.batch.conditions.follow_quorums(context.server, context.state);
     context.state.quorum_errors = None;
     context.state.view = context.server.settings.client_view;
+    context.state.is_read_only = false;
     pubsub::reset(context);
     set_protocol(context, Protocol::default());
     context.state.peer = None;

@@ -57,6 +57,8 @@ pub struct SessionState {
     pub(crate) watch: Option<Box<Watch>>,
     /// What the cluster looks like to the client.
     pub(crate) view: ClientView,
+    /// Whether the client has sent READONLY, as a cluster client does to a node that it takes for a replica.
+    pub(crate) is_read_only: bool,
     /// Which replies the client gets.
     pub reply_mode: ReplyMode,
     /// The quorum of the client's reads and writes.
@@ -97,6 +99,7 @@ impl SessionState {
             transaction_key: None,
             watch: None,
             view: server.settings.client_view,
+            is_read_only: false,
             reply_mode: ReplyMode::On,
             quorum,
             quorum_errors: None,

@@ -16,18 +16,18 @@ use crate::server::Server;
 
 use super::registry::node_of;
 
-/// CLIENT VIEW: shows the connection's view, or chooses between the node's and `mixed`, in which nothing is hidden.
+/// CLIENT VIEW: shows or chooses the connection's view.
 pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let configured = context.server.settings.client_view;
     let name = match context.request.len() {
         2 => return Ok(context.bulk(context.state.view.name())),
-        3 => context.request.arg(2),
+        3 => String::from_utf8_lossy(context.request.arg(2)),
         _ => return Err(CommandError::WrongArity("client|view")),
     };
-    let chosen =
-        [ClientView::Mixed, configured].into_iter().find(|view| name.eq_ignore_ascii_case(view.name().as_bytes()));
-    context.state.view = chosen
-        .ok_or_else(|| CommandError::text("ERR a connection can have the view 'mixed', or that of `client_view`"))?;
+    // The view `single` reaches the clients and the password of other nodes, which is for the operator to allow.
+    let is_offered = |view: &ClientView| *view != ClientView::Single || *view == context.server.settings.client_view;
+    context.state.view = name.parse().ok().filter(is_offered).ok_or_else(|| {
+        CommandError::text("ERR a connection can have the view 'mixed' or 'cluster', or that of `client_view`")
+    })?;
     Ok(context.ok())
 }
 

@@ -12,12 +12,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         CommandId::ReadOnly,
         "readonly",
         1,
-        "Is accepted and changes nothing: every replica serves reads.",
+        "Marks a cluster client's connection to a replica. Every node serves reads.",
     )
     .documented(Group::Cluster, "3.0.0", "O(1)")
     .flags(FAST_LOADING_STALE)
     .also_in(Categories::CONNECTION),
-    CommandSpec::new(CommandId::ReadWrite, "readwrite", 1, "Is accepted and changes nothing: every node takes writes.")
+    CommandSpec::new(CommandId::ReadWrite, "readwrite", 1, "Undoes READONLY. Every node takes writes.")
         .documented(Group::Cluster, "3.0.0", "O(1)")
         .flags(FAST_LOADING_STALE)
         .also_in(Categories::CONNECTION),
@@ -60,13 +60,11 @@ const CLUSTER: &[CommandSpec] = &[
     .documented(Group::Cluster, "7.0.0", PER_NODE)
     .tips(NONDETERMINISTIC),
     subcommand(CommandId::ClusterMyId, "cluster|myid", 2, "Returns this node's id."),
-    subcommand(
-        CommandId::ClusterMyShardId,
-        "cluster|myshardid",
-        2,
-        "Returns this node's id, since it is a shard's master.",
-    )
-    .documented(Group::Cluster, "7.2.0", "O(1)"),
+    subcommand(CommandId::ClusterMyShardId, "cluster|myshardid", 2, "Returns the id of this node's shard.").documented(
+        Group::Cluster,
+        "7.2.0",
+        "O(1)",
+    ),
     subcommand(CommandId::ClusterNodes, "cluster|nodes", 2, "Describes all nodes, one on each line.")
         .documented(Group::Cluster, "3.0.0", PER_NODE)
         .tips(NONDETERMINISTIC),
@@ -75,7 +73,7 @@ const CLUSTER: &[CommandSpec] = &[
         .tips(NONDETERMINISTIC),
     change(CommandId::ClusterRecover, "cluster|recover", -3, "Goes on without members that are lost for good.")
         .arguments(&[Argument::string("name").multiple(), Argument::string("option").optional()]),
-    subcommand(CommandId::ClusterReplicas, "cluster|replicas", 3, "Returns nothing, since every node is a master.")
+    subcommand(CommandId::ClusterReplicas, "cluster|replicas", 3, "Describes the replicas of a master.")
         .documented(Group::Cluster, "5.0.0", PER_NODE)
         .flags(Flags::STALE.union(Flags::ADMIN))
         .tips(NONDETERMINISTIC)

@@ -1,6 +1,7 @@
 //! One node's view of the ring, in the formats of Redis Cluster.
+//!
+//! Clients keep one role for each address, so a node is shown as a master or as a replica, and never as both.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use ringkv_base::codec::{Protocol, reply};
@@ -53,6 +54,9 @@ pub(super) struct ClusterView {
     epoch: u64,
     /// Ranges of slots with the same replicas, reachable ones first.
     ranges: Vec<(u16, u16, Vec<NodeNumber>)>,
+    /// The master of all slots, if the cluster is shown as one shard. All other nodes are then its replicas. Otherwise
+    /// each node is a shard, with the slots of which it is the first replica.
+    only_master: Option<NodeNumber>,
 }
 
 impl ClusterView {
@@ -71,26 +75,49 @@ impl ClusterView {
                 _ => ranges.push((first.number(), last.number(), nodes)),
             }
         }
-        Self { members, me, epoch: 0, ranges }
+        Self { members, me, epoch: 0, ranges, only_master: None }
     }
 
     pub(super) fn in_epoch(self, epoch: u64) -> Self {
         Self { epoch, ..self }
     }
 
+    pub(super) fn with_only_master(self, only_master: Option<NodeNumber>) -> Self {
+        Self { only_master, ..self }
+    }
+
+    /// The nodes that are shown as replicas.
+    fn replicas(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| self.master_of(member).is_some())
+    }
+
+    /// The master of `member`, if that is shown as a replica.
+    fn master_of(&self, member: &Member) -> Option<&Member> {
+        self.only_master.filter(|&master| master != member.number).map(|master| self.member(master))
+    }
+
     fn member(&self, node: NodeNumber) -> &Member {
         &self.members[position(&self.members, node)]
+    }
+
+    /// The ranges of slots with the same master, in ascending order.
+    fn master_ranges(&self) -> Vec<(u16, u16, NodeNumber)> {
+        let mut ranges: Vec<(u16, u16, NodeNumber)> = Vec::new();
+        for (first, last, nodes) in &self.ranges {
+            let master = self.only_master.unwrap_or(nodes[0]);
+            match ranges.last_mut() {
+                Some((_, end, same)) if *same == master => *end = *last,
+                _ => ranges.push((*first, *last, master)),
+            }
+        }
+        ranges
     }
 
     /// For each node, the slot ranges that it is reported as the master of.
     fn primary_ranges(&self) -> Vec<Vec<(u16, u16)>> {
         let mut of_nodes = vec![Vec::new(); self.members.len()];
-        for (first, last, nodes) in &self.ranges {
-            let ranges: &mut Vec<(u16, u16)> = &mut of_nodes[position(&self.members, nodes[0])];
-            match ranges.last_mut() {
-                Some((_, end)) if *end + 1 == *first => *end = *last,
-                _ => ranges.push((*first, *last)),
-            }
+        for (first, last, master) in self.master_ranges() {
+            of_nodes[position(&self.members, master)].push((first, last));
         }
         of_nodes
     }
@@ -127,20 +154,11 @@ impl ClusterView {
         self.ranges.iter().filter(|range| has_quorum(&range.2)).map(|(first, last, _)| last - first + 1).sum()
     }
 
-    /// CLUSTER NODES. Nodes use the clients' port, so that is the bus port behind the `@`, too.
+    /// CLUSTER NODES.
     pub(super) fn nodes(&self) -> String {
         let mut text = String::new();
         for (member, ranges) in self.members.iter().zip(self.primary_ranges()) {
-            let Member { id, host, port, health, ping_sent, pong_received, .. } = member;
-            let myself = if member.number == self.me { "myself," } else { "" };
-            let (flags, link) = match health {
-                MemberHealth::Online => ("master", "connected"),
-                // No flag of Redis, and ignored by its clients: the node is up, but its copies do not count yet.
-                MemberHealth::Loading => ("master,loading", "connected"),
-                MemberHealth::Suspect => ("master,fail?", "connected"),
-                MemberHealth::Failed => ("master,fail", "disconnected"),
-            };
-            let _ = write!(text, "{id} {host}:{port}@{port} {myself}{flags} - {ping_sent} {pong_received} 0 {link}");
+            text.push_str(&self.line(member));
             for (first, last) in ranges {
                 let _ = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
             }
@@ -149,16 +167,36 @@ impl ClusterView {
         text
     }
 
+    /// CLUSTER REPLICAS; `None` if `node` is a replica itself.
+    pub(super) fn replica_lines(&self, node: NodeNumber) -> Option<Vec<String>> {
+        let is_master = self.master_of(self.member(node)).is_none();
+        is_master.then(|| self.replicas().map(|replica| self.line(replica)).collect())
+    }
+
+    /// A line of CLUSTER NODES without its slots. Nodes use the clients' port, so that is the bus port behind the `@`, too.
+    fn line(&self, member: &Member) -> String {
+        let Member { id, host, port, health, ping_sent, pong_received, .. } = member;
+        let myself = if member.number == self.me { "myself," } else { "" };
+        let (role, master) = self.master_of(member).map_or(("master", "-"), |master| ("slave", &master.id));
+        let (flag, link) = match health {
+            MemberHealth::Online => ("", "connected"),
+            // No flag of Redis, and ignored by its clients: the node is up, but its copies do not count yet.
+            MemberHealth::Loading => (",loading", "connected"),
+            MemberHealth::Suspect => (",fail?", "connected"),
+            MemberHealth::Failed => (",fail", "disconnected"),
+        };
+        format!("{id} {host}:{port}@{port} {myself}{role}{flag} {master} {ping_sent} {pong_received} 0 {link}")
+    }
+
     pub(super) fn slots(&self, out: &mut Vec<u8>, protocol: Protocol) {
-        reply::array(out, self.ranges.len());
-        for (first, last, nodes) in &self.ranges {
-            let reachable = nodes.iter().filter(|node| self.member(**node).health != MemberHealth::Failed).count();
-            let listed = &nodes[..reachable.max(1)];
-            reply::array(out, 2 + listed.len());
-            reply::integer(out, i64::from(*first));
-            reply::integer(out, i64::from(*last));
-            for node in listed {
-                let member = self.member(*node);
+        let ranges = self.master_ranges();
+        let replicas: Vec<&Member> = self.replicas().filter(|replica| replica.health != MemberHealth::Failed).collect();
+        reply::array(out, ranges.len());
+        for (first, last, master) in ranges {
+            reply::array(out, 3 + replicas.len());
+            reply::integer(out, first.into());
+            reply::integer(out, last.into());
+            for member in [self.member(master)].iter().chain(&replicas) {
                 reply::array(out, 4);
                 reply::bulk(out, member.host.as_bytes());
                 reply::integer(out, member.port.into());
@@ -169,23 +207,22 @@ impl ClusterView {
     }
 
     pub(super) fn shards(&self, out: &mut Vec<u8>, protocol: Protocol) {
-        let mut shards: BTreeMap<&[NodeNumber], Vec<u16>> = BTreeMap::new();
-        for (first, last, nodes) in &self.ranges {
-            shards.entry(nodes).or_default().extend([first, last]);
-        }
-        reply::array(out, shards.len());
-        for (nodes, bounds) in shards {
+        let replica_count = self.replicas().count();
+        reply::array(out, self.members.len() - replica_count);
+        let members = self.members.iter().zip(self.primary_ranges());
+        for (master, ranges) in members.filter(|(member, _)| self.master_of(member).is_none()) {
             reply::map(out, protocol, 2);
             reply::bulk(out, b"slots");
-            reply::array(out, bounds.len());
-            for bound in bounds {
-                reply::integer(out, bound.into());
+            reply::array(out, 2 * ranges.len());
+            for (first, last) in ranges {
+                reply::integer(out, first.into());
+                reply::integer(out, last.into());
             }
             reply::bulk(out, b"nodes");
-            reply::array(out, nodes.len());
-            for (position, node) in nodes.iter().enumerate() {
-                let role = if position == 0 { "master" } else { "replica" };
-                self.member(*node).shard_entry(role, out, protocol);
+            reply::array(out, 1 + replica_count);
+            master.shard_entry("master", out, protocol);
+            for replica in self.replicas() {
+                replica.shard_entry("replica", out, protocol);
             }
         }
     }
@@ -312,6 +349,34 @@ mod tests {
     }
 
     #[test]
+    fn one_shard_has_one_master_and_all_other_nodes_as_its_replicas() {
+        let health = [MemberHealth::Online, MemberHealth::Online, MemberHealth::Failed];
+        let view = view(health).with_only_master(Some(NodeNumber(1)));
+        let expected = "n0 h0:7000@7000 myself,slave n1 0 0 0 connected\n\
+                        n1 h1:7001@7001 master - 0 0 0 connected 0-16383\n\
+                        n2 h2:7002@7002 slave,fail n1 0 0 0 disconnected\n";
+        assert_eq!(view.nodes(), expected);
+        assert_eq!([0, 1].map(|node| view.replica_lines(NodeNumber(node)).map(|lines| lines.len())), [None, Some(2)]);
+        assert!(view.info(2).contains("cluster_size:1\r\n"));
+        let mut out = Vec::new();
+        view.slots(&mut out, Protocol::Resp2);
+        let expected = "*1\r\n*4\r\n:0\r\n:16383\r\n*4\r\n$2\r\nh1\r\n:7001\r\n$2\r\nn1\r\n*0\r\n\
+                        *4\r\n$2\r\nh0\r\n:7000\r\n$2\r\nn0\r\n*0\r\n";
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
+    }
+
+    #[test]
+    fn no_master_is_named_as_a_replica_too() {
+        let view = view([MemberHealth::Online; 3]);
+        let (mut slots, mut shards) = (Vec::new(), Vec::new());
+        view.slots(&mut slots, Protocol::Resp2);
+        view.shards(&mut shards, Protocol::Resp2);
+        assert_eq!(String::from_utf8(slots).unwrap().matches("\r\nh").count(), view.master_ranges().len());
+        let shards = String::from_utf8(shards).unwrap();
+        assert_eq!(["\nmaster\r", "\nreplica\r"].map(|role| shards.matches(role).count()), [3, 0]);
+    }
+
+    #[test]
     fn a_slot_without_reachable_replicas_is_still_listed() {
         let view = ClusterView::new(vec![member(0, MemberHealth::Failed)], NodeNumber(0), ring(1, 1).ranges());
         let mut out = Vec::new();
@@ -325,7 +390,7 @@ mod tests {
         let members = vec![member(0, MemberHealth::Failed), member(1, MemberHealth::Loading)];
         let view = ClusterView::new(members, NodeNumber(1), ring(2, 2).ranges());
         let mut out = Vec::new();
-        view.shards(&mut out, Protocol::Resp3);
+        view.with_only_master(Some(NodeNumber(1))).shards(&mut out, Protocol::Resp3);
         let entry = |number, role: &str, health: &str| {
             format!(
                 "%7\r\n$2\r\nid\r\n$2\r\nn{number}\r\n$4\r\nport\r\n:700{number}\r\n$2\r\nip\r\n$2\r\nh{number}\r\n\

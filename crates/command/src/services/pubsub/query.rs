@@ -1,4 +1,7 @@
 //! PUBSUB: the subscriptions of all nodes, or in the client view `cluster` those of this one, as in Redis Cluster.
+//!
+//! Some cluster clients add up the replies of the master and of its replicas, as socket.io's adapter does with ioredis. In the
+//! default view the master has counted all subscribers, so a replica shows such a client none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +11,8 @@ use ringkv_base::config::ClientView;
 use ringkv_base::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
 use ringkv_cluster::coordinator::{Incomplete, SlowNodes};
 
+use crate::admin::client::state::SessionState;
+use crate::admin::cluster::only_master;
 use crate::errors::CommandError;
 use crate::pattern::check_for_channels;
 use crate::request::batch::joined::JoinedCommand;
@@ -23,6 +28,26 @@ pub(crate) enum PubSubQuery {
     Names(SubscriptionKind, Option<Bytes>),
     /// NUMPAT: the number of patterns that have subscribers.
     PatternCount,
+}
+
+/// Where PUBSUB looks for subscriptions.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    AllNodes,
+    ThisNode,
+    Nowhere,
+}
+
+impl Scope {
+    /// The scope for a connection.
+    pub(crate) fn of(server: &Server, state: &SessionState) -> Self {
+        let is_replica = || only_master(server, &server.replica.topology) != server.replica.number;
+        match state.view {
+            ClientView::Mixed if state.is_read_only && is_replica() => Self::Nowhere,
+            ClientView::Mixed | ClientView::Single => Self::AllNodes,
+            ClientView::Cluster => Self::ThisNode,
+        }
+    }
 }
 
 /// PUBSUB CHANNELS and SHARDCHANNELS.
@@ -50,7 +75,7 @@ pub(super) fn subscriber_counts(context: &mut Context<'_>, kind: SubscriptionKin
 /// The replies to several of these, with one question for each kind of channel.
 pub(crate) async fn count_subscribers(
     server: &Server,
-    view: ClientView,
+    scope: Scope,
     commands: &[(SubscriptionKind, Vec<Bytes>)],
 ) -> Vec<EncodedReply> {
     let mut replies = vec![EncodedReply::from(Bytes::new()); commands.len()];
@@ -62,7 +87,7 @@ pub(crate) async fn count_subscribers(
         // A name may be given several times.
         let distinct: BTreeSet<&[u8]> = of_kind.iter().flat_map(|&at| &commands[at].1).map(|name| &**name).collect();
         let found =
-            find(server, view, SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(distinct)) }).await;
+            find(server, scope, SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(distinct)) }).await;
         for at in of_kind {
             replies[at] = match &found {
                 Ok(found) => reply_with_counts(&commands[at].1, found).into(),
@@ -83,20 +108,21 @@ fn reply_with_counts(names: &[Bytes], found: &BTreeMap<Bytes, u64>) -> Bytes {
     out.into()
 }
 
-/// The names that a client with this view finds, with their numbers of subscribers.
+/// The names that are in this scope, with their numbers of subscribers.
 async fn find(
     server: &Server,
-    view: ClientView,
+    scope: Scope,
     wanted: SubscriptionQuery<'_>,
 ) -> Result<BTreeMap<Bytes, u64>, CommandError> {
-    match view {
-        ClientView::Cluster => {
+    match scope {
+        Scope::Nowhere => Ok(BTreeMap::new()),
+        Scope::ThisNode => {
             let here = server.node.subscriptions.find(&wanted).map(BTreeMap::from_iter);
             here.ok_or_else(|| {
                 CommandError::TooManyChannels(server.replica.topology.name(server.replica.number).to_owned())
             })
         }
-        ClientView::Mixed | ClientView::Single => {
+        Scope::AllNodes => {
             server.coordinator.subscriptions_of_all(wanted, SlowNodes::Asked).await.map_err(|incomplete| {
                 match incomplete {
                     Incomplete::TooMany(node) => CommandError::TooManyChannels(node),
@@ -113,7 +139,7 @@ async fn find(
 /// [`CommandError::TooManyChannels`] if a node has too many names that match, and `TRYAGAIN` if one runs and does not answer.
 pub(crate) async fn serve_query(
     server: &Server,
-    view: ClientView,
+    scope: Scope,
     query: &PubSubQuery,
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
@@ -122,7 +148,7 @@ pub(crate) async fn serve_query(
         PubSubQuery::Names(kind, None) => (*kind, NameFilter::Any),
         PubSubQuery::PatternCount => (SubscriptionKind::Pattern, NameFilter::Any),
     };
-    let found = find(server, view, SubscriptionQuery { kind, filter }).await?;
+    let found = find(server, scope, SubscriptionQuery { kind, filter }).await?;
     match query {
         PubSubQuery::Names(..) => {
             reply::array(out, found.len());
@@ -138,7 +164,7 @@ pub(crate) async fn serve_query(
 pub(super) fn defer_query(query: PubSubQuery) -> Flow {
     Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move {
-            if let Err(error) = serve_query(server, state.view, &query, &mut batch.out).await {
+            if let Err(error) = serve_query(server, Scope::of(server, state), &query, &mut batch.out).await {
                 reply::error(&mut batch.out, &error.to_string());
             }
             Ok(())
