@@ -12,8 +12,8 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::util::phases::{Phase, PhaseTimer};
 use ringkv_cluster::coordinator::{Cost, Operation, pass_throttle};
 use ringkv_command::{
-    Caller, Flow, Invocation, KillToken, Obstacle, PauseScope, Plan, ReplyMode, Server, StageResults, Stages, Start,
-    Statistics, read_strictly,
+    Caller, Flow, Invocation, KillToken, NamedKeys, Obstacle, PauseScope, Plan, ReplyMode, Server, StageResults,
+    Stages, Start, Statistics, read_strictly,
 };
 use ringkv_peer::{HELLO_COMMAND, UpdateResult};
 use smallvec::smallvec;
@@ -24,7 +24,7 @@ use super::durability::{await_disk, reads_only_synced_keys};
 use super::read_ahead::InputLimits;
 use super::timing::{self, Measured, Waited};
 use super::wait::{LoneCommand, until_left};
-use super::{BatchEnd, Session, buffers, login, prefetch, pressure, sampling, turns};
+use super::{BatchEnd, Session, buffers, due_events, login, prefetch, pressure, sampling, turns};
 
 /// A single operation with a shorter value is not throttled. Even if all clients send one at once, each ends in time.
 const THROTTLED_BYTES_MIN: usize = (4 << 10) + 1;
@@ -71,6 +71,10 @@ impl Session {
         if self.state.login.is_outdated(self.server.users()) && !Box::pin(login::refresh(self, killed)).await {
             return Ok(BatchEnd::Close);
         }
+        let awaits_events = NamedKeys::are_wanted(&self.server, &self.state);
+        if awaits_events && !is_single {
+            Box::pin(due_events::publish_before_messages(self)).await;
+        }
 
         // Dispatch the commands. Those that need no other node have their replies afterwards.
         let start @ Start { instant: began, now } = Start::at(&self.server);
@@ -81,7 +85,10 @@ impl Session {
         let first_request = self.requests.position();
         // The timer notes what the batch waits for. Most batches wait for nothing, and have none.
         let mut phases = waited.map(|waited| waited.into_timer(&self.client, began));
+        let database = self.state.database;
         let mut dispatched = self.dispatch_batch(now);
+        let has_lone_command = matches!(dispatched, DispatchEnd::LoneCommand(_));
+        let mut asked_events = awaits_events.then(|| due_events::ask(self, first_request, database, has_lone_command));
 
         // Run the work that the other commands have queued, which completes their replies.
         let has_pending = self.batch.has_pending();
@@ -103,6 +110,11 @@ impl Session {
             };
         }
         self.batch.cold.end_batch();
+        // No reply shows that a key has expired before its event has left. A deferred command has yet to read its keys.
+        let is_deferred = matches!(dispatched, DispatchEnd::LoneCommand(LoneCommand::Deferred(_)));
+        if let Some(events) = asked_events.take_if(|_| !is_deferred) {
+            Box::pin(events.publish(&self.server.updates)).await;
+        }
         if self.closes_for_quorum_error() {
             dispatched = DispatchEnd::Batch(BatchEnd::Close);
         }
@@ -134,7 +146,11 @@ impl Session {
             DispatchEnd::Batch(end) => end,
             DispatchEnd::LoneCommand(command) => {
                 let queued = phases.map_or(Duration::ZERO, |phases| began - phases.began);
-                Box::pin(self.serve_lone_command(command, began, queued, killed)).await?
+                let end = Box::pin(self.serve_lone_command(command, began, queued, killed)).await?;
+                if let Some(events) = asked_events {
+                    Box::pin(events.publish(&self.server.updates)).await;
+                }
+                end
             }
         };
         if self.resume_at.is_none_or(|argument| argument == 0) {

@@ -10,6 +10,7 @@ mod batch;
 mod buffers;
 mod connection;
 mod disconnect;
+mod due_events;
 mod durability;
 mod in_memory;
 mod login;
@@ -106,6 +107,8 @@ struct Session {
     requests: Lookahead,
     /// The argument at which the next command continues, if an earlier batch has begun it or has ended before it.
     resume_at: Option<usize>,
+    /// The keys that the open transaction has named, while replies wait for the events of expired keys.
+    queued_keys: Option<Box<ringkv_command::NamedKeys>>,
     /// The batch that is being served. Its buffers and some of its fields outlast it.
     batch: RequestBatch,
     /// The replies to a peer that wait for the disk, while the session serves that peer's later requests.
@@ -156,6 +159,7 @@ impl Session {
             _idle_memory: idle_memory,
             requests,
             resume_at: None,
+            queued_keys: None,
             batch,
             held: HeldReplies::default(),
             speculative_retry: SpeculativeRetry::default(),

@@ -17,6 +17,7 @@ mod clients;
 mod cluster_settings;
 mod conformance;
 mod defaults;
+mod due_events;
 mod examples;
 mod functions;
 mod hash_tags;

@@ -81,7 +81,7 @@ pub use services::blocking::wake_clients;
 pub use services::blocking::{BlockingCommand, ServedKeys, await_blocked_clients, may_follow_blocking, serve_blocking};
 pub use services::capture::expire_captures;
 pub use services::named_table::TableFileError;
-pub use services::notifications::start_notifications;
+pub use services::notifications::{NamedKeys, start_notifications};
 pub use services::pubsub::output::append_messages;
 pub use services::pubsub::subscriber::Subscriber;
 pub use services::pubsub::unsubscribe_from_all;

@@ -93,7 +93,7 @@ pub use messages::message::{Departure, PeerMessage};
 pub use messages::payload::{Format, Payload, PayloadRef, ReadValue, Reference, Summary, WireRecord};
 pub use messages::reads::{ReadResult, ReadResults, ReadResultsWriter};
 pub use messages::records::{ListedRecord, ReadRecord};
-pub use messages::removal_request::{Holding, RemovalRequest, RemovedKey, Witness};
+pub use messages::removal_request::{DueEvent, Holding, RemovalRequest, RemovedKey, Witness};
 pub use messages::reply::PeerReply;
 pub(crate) use messages::reply::ReplyError;
 pub use messages::request::PeerRequest;

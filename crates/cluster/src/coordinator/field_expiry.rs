@@ -1,6 +1,6 @@
 //! Frees the memory of expired hash fields.
 //!
-//! Readers already hide such fields, so nothing here is urgent or needed for correctness. Every replica's sweep finds the
+//! Readers already hide such fields, so this is urgent only for their event (`due_events.rs`). Every replica's sweep finds the
 //! hash, and the first that is eligible sends RHEXPIRE, an ordinary update. A failed one is not repeated: the next sweep
 //! finds the hash again.
 
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ringkv_base::codec::{Protocol, count_of};
 use ringkv_base::ring::Slot;
 use ringkv_base::util::task::BoxedFuture;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Action, Traits, Update, UpdateEngine};
 
@@ -52,6 +52,17 @@ pub fn run(engine: Arc<UpdateEngine>) -> BoxedFuture<'static> {
             }
         }
     })
+}
+
+/// Removes the expired fields of these hashes without waiting for the sweep, as far as that is possible until `deadline`.
+pub(super) async fn remove_now(engine: &Arc<UpdateEngine>, mut keys: Vec<Bytes>, deadline: Instant) {
+    while !keys.is_empty() && Instant::now() < deadline {
+        let batch = keys.split_off(keys.len().saturating_sub(BATCH_KEYS_MAX));
+        let results = engine.update(batch.iter().map(removal).collect()).await;
+        for (key, result) in batch.into_iter().zip(results) {
+            keys.extend(count_of(result.bytes()).is_some_and(|left| left > 0).then_some(key));
+        }
+    }
 }
 
 fn next_batch(queue: &mut VecDeque<Due>) -> Vec<Due> {

@@ -46,6 +46,7 @@ pub use persistence::DiskThread;
 pub use persistence::LogReports;
 pub(crate) use persistence::Persistence;
 pub use removals::Removals;
+pub(crate) use removals::requests_of;
 pub(crate) use repair::Repairs;
 use repair::large_values::LargeValues;
 pub use repair::{PeerAgreement, SyncProgress};

@@ -510,6 +510,8 @@ fn removals_keep_their_bytes() {
         ("drop", RemovalRequest::Drop { epoch, positions, keys: keys() }),
         ("keep", RemovalRequest::Keep { needed: version(5), up_to: version(9) }),
         ("witness", RemovalRequest::Witness(keys())),
+        ("published", RemovalRequest::Published(keys())),
+        ("expire", RemovalRequest::Expire(vec![b"k"])),
         ("watched", RemovalRequest::Watched(vec![1, 258])),
         ("stamp", RemovalRequest::Stamp(vec![1])),
         ("absent", RemovalRequest::Absent { epoch, nodes: nodes.clone() }),

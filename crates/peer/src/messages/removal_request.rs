@@ -19,6 +19,8 @@ const ABSENT: &[u8] = b"ABSENT";
 const EXCLUDE: &[u8] = b"EXCLUDE";
 const KEEP: &[u8] = b"KEEP";
 const WITNESS: &[u8] = b"WITNESS";
+const PUBLISHED: &[u8] = b"PUBLISHED";
+const EXPIRE: &[u8] = b"EXPIRE";
 const WATCHED: &[u8] = b"WATCHED";
 const STAMP: &[u8] = b"STAMP";
 
@@ -102,6 +104,11 @@ pub enum RemovalRequest<'a> {
     /// Asks whether these values have expired, or were evicted, at the receiver too:
     /// `RREMOVAL WITNESS [key version ...]`. The reply is a text with one letter for each.
     Witness(Vec<RemovedKey<'a>>),
+    /// The events of these removals have left the sender: `RREMOVAL PUBLISHED [key version ...]`.
+    Published(Vec<RemovedKey<'a>>),
+    /// Has the receiver drop those of these keys that have expired, and asks which events are still to come:
+    /// `RREMOVAL EXPIRE [key ...]`. The reply is a text with one letter for each.
+    Expire(Vec<&'a [u8]>),
     /// Asks which of the keys with these hashes the receiver's clients watch, so that their tombstones have to stay:
     /// `RREMOVAL WATCHED hashes`, with eight bytes for each. The reply is a text with those hashes.
     Watched(Vec<u64>),
@@ -137,9 +144,11 @@ impl Holding {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Witness {
-    /// Nothing has taken its place here before it went.
+    /// Nothing has taken its place here before it went, and this node publishes the event when its turn comes.
     Gone = b'g',
-    /// This node has published the event itself.
+    /// Nothing has taken its place here, but this node will publish no event, mostly because it never had the value.
+    Unnoticed = b'u',
+    /// The event has been published.
     Published = b'p',
     /// A write came first.
     Replaced = b'r',
@@ -153,8 +162,31 @@ impl Witness {
     /// Reads a letter. An unknown one says nothing.
     #[must_use]
     pub fn of(letter: u8) -> Self {
-        let known = [Self::Gone, Self::Published, Self::Replaced, Self::Flushed];
+        let known = [Self::Gone, Self::Unnoticed, Self::Published, Self::Replaced, Self::Flushed];
         known.into_iter().find(|&witness| witness as u8 == letter).unwrap_or(Self::NotYet)
+    }
+}
+
+/// Which event of a key is still to come, as its letter in the reply to [`RemovalRequest::Expire`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum DueEvent {
+    /// None within the next `request_timeout`.
+    Nothing = b'n',
+    /// The key or one of its fields expires within that time.
+    Soon = b's',
+    /// The key has expired or was evicted, and the event has not left yet.
+    Removal = b'r',
+    /// Fields of its hash have expired. The update that removes them publishes their event.
+    Fields = b'f',
+}
+
+impl DueEvent {
+    /// Reads a letter. An unknown one says nothing.
+    #[must_use]
+    pub fn of(letter: u8) -> Self {
+        let known = [Self::Soon, Self::Removal, Self::Fields];
+        known.into_iter().find(|&event| event as u8 == letter).unwrap_or(Self::Nothing)
     }
 }
 
@@ -177,6 +209,13 @@ impl<'a> RemovalRequest<'a> {
             }
             Self::Keep { needed, up_to } => encode(KEEP, &[], &[*needed, *up_to], &[], out),
             Self::Witness(keys) => encode(WITNESS, &[], &[], keys, out),
+            Self::Published(keys) => encode(PUBLISHED, &[], &[], keys, out),
+            Self::Expire(keys) => {
+                reply::array(out, 2 + keys.len());
+                for word in [NAME, EXPIRE].iter().chain(keys) {
+                    reply::bulk(out, word);
+                }
+            }
             Self::Watched(hashes) => encode_hashes(WATCHED, hashes, out),
             Self::Stamp(hashes) => encode_hashes(STAMP, hashes, out),
         }
@@ -201,6 +240,8 @@ impl<'a> RemovalRequest<'a> {
             }
             [KEEP, needed, up_to] => Ok(Self::Keep { needed: parse_version(needed)?, up_to: parse_version(up_to)? }),
             [WITNESS, ref keys @ ..] => parse_keys(keys).map(Self::Witness),
+            [PUBLISHED, ref keys @ ..] => parse_keys(keys).map(Self::Published),
+            [EXPIRE, ref keys @ ..] => Ok(Self::Expire(keys.to_vec())),
             [WATCHED, hashes] => parse_hashes(hashes).map(Self::Watched),
             [STAMP, hashes] => parse_hashes(hashes).map(Self::Stamp),
             _ => Err(wrong_arguments(NAME)),

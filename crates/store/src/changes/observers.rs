@@ -60,7 +60,7 @@ pub struct Observers {
     keeps_only_emptied: AtomicBool,
     /// Notified when there is something for [`Self::take_removed`].
     pub has_removed: Notify,
-    /// Notified when there is something for [`Self::take_doubtful`].
+    /// Notified when there is something for [`Self::take_doubtful`] or [`Self::take_awaited`].
     pub has_doubtful: Notify,
 }
 
@@ -211,8 +211,9 @@ impl Observers {
         };
     }
 
+    /// Whether some event of expired or evicted keys or fields is on.
     #[inline]
-    fn keeps_removals(&self) -> bool {
+    pub fn keeps_removals(&self) -> bool {
         self.present.load(Ordering::Relaxed) & REMOVALS != 0
     }
 

@@ -362,20 +362,41 @@ impl SlotTable {
                 on_due_hash(record, due_at);
                 return true;
             }
-            context.commit_rules.note(Change::removal(record, Cause::Expiry));
-            context.commit_rules.expired_fields.note(expired_fields_in(record, context.now), None, context.now);
-            stats.remove(record, record.version(), extras);
             live_keys.toggle(record.key());
-            if context.commit_rules.is_replicated() {
-                *record = record.to_tombstone(context.now);
-                extras.count(record, 1);
-            }
-            context.commit_rules.is_replicated()
+            drop_expired_value(record, stats, extras, context)
         });
         stats.set_earliest_expiry(step.earliest_due_time);
         *records.live_keys_mut() = live_keys;
         step
     }
+
+    /// The same for one key. Returns whether it had a value that has expired.
+    pub(crate) fn expire_key(&mut self, key: HashedKey<'_>, context: &SlotContext<'_>) -> bool {
+        let has_expired = |record: &&mut StoredRecord| !record.is_tombstone() && !record.is_live(context.now);
+        let Some(record) = self.records.find_mut(key).filter(has_expired) else { return false };
+        if !drop_expired_value(record, &mut self.stats, &mut self.extras, context) {
+            self.records.remove(key);
+        }
+        self.note_value(key.bytes, true, false);
+        true
+    }
+}
+
+/// Reports and subtracts a record that has expired. Returns whether it stays, as a tombstone.
+fn drop_expired_value(
+    record: &mut StoredRecord,
+    stats: &mut SlotStats,
+    extras: &mut Extras,
+    context: &SlotContext<'_>,
+) -> bool {
+    context.commit_rules.note(Change::removal(record, Cause::Expiry));
+    context.commit_rules.expired_fields.note(expired_fields_in(record, context.now), None, context.now);
+    stats.remove(record, record.version(), extras);
+    if context.commit_rules.is_replicated() {
+        *record = record.to_tombstone(context.now);
+        extras.count(record, 1);
+    }
+    context.commit_rules.is_replicated()
 }
 
 #[inline]

@@ -145,6 +145,18 @@ impl LocalKvStore {
         None
     }
 
+    /// Frees the value of a key ahead of the sweep, if it has expired. If the key keeps a value, returns when that or its
+    /// first field expires, which for a field may have passed.
+    pub fn expire_key(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<UnixMs> {
+        let key = self.hashed(key);
+        self.change(slot, now, |table, context| {
+            if table.expire_key(key, context) {
+                self.expiry_index.expired.fetch_add(1, Ordering::Relaxed);
+            }
+            table.newest(key).filter(|record| record.is_live(now))?.due_at()
+        })
+    }
+
     /// Frees expired values of a slot, and takes the records that it visits from `budget`. Returns what is left of the pass.
     pub(crate) fn expire(
         &self,

@@ -61,7 +61,11 @@ impl Removals<'_> {
     }
 
     /// Sends a request before it returns, or serves it if `node` is this one. The future returns the reply, if one comes.
-    fn ask(self, node: NodeNumber, request: RemovalRequest<'_>) -> impl Future<Output = Option<RemovalReply>> + use<> {
+    pub(crate) fn ask(
+        self,
+        node: NodeNumber,
+        request: RemovalRequest<'_>,
+    ) -> impl Future<Output = Option<RemovalReply>> + use<> {
         let (mut own, mut exchange) = (None, None);
         if node == self.node.replica.number {
             let reply = serve(self.node, request, self.node.replica.wall.now());
@@ -111,7 +115,7 @@ impl Removals<'_> {
         while next < keys.len() {
             let mut sent = Vec::new();
             for _ in 0..REQUESTS_AT_ONCE {
-                let end = next + fitting(&keys[next..]);
+                let end = next + fitting(keys[next..].iter().map(|removed| removed.key));
                 for (node, positions) in self.by_replica(keys, next..end) {
                     let asked = positions.iter().map(|&position| keys[position]).collect();
                     sent.push((positions, self.ask(node, request(asked))));
@@ -166,6 +170,8 @@ pub(super) fn serve(local: &Node, request: RemovalRequest<'_>, now: UnixMs) -> P
         RemovalRequest::Watched(hashes) => watches::watched(replica, hashes),
         RemovalRequest::Stamp(hashes) => watches::stamp(replica, &hashes, now),
         RemovalRequest::Witness(keys) => letters(&keys, |key| witness::witness(replica, key, now) as u8),
+        RemovalRequest::Published(keys) => witness::note_published(replica, &keys),
+        RemovalRequest::Expire(keys) => letters(&keys, |key| witness::due_event(replica, key, now) as u8),
     }
 }
 
@@ -174,16 +180,24 @@ fn ready_or_not(is_ready: bool) -> PeerReply {
 }
 
 /// A reply with one letter for each key.
-fn letters(keys: &[RemovedKey<'_>], letter: impl Fn(RemovedKey<'_>) -> u8) -> PeerReply {
+fn letters<K: Copy>(keys: &[K], letter: impl Fn(K) -> u8) -> PeerReply {
     PeerReply::Text(keys.iter().copied().map(letter).collect::<Bytes>())
 }
 
+/// Divides `items`, each of which has a key, into the parts that fit into one request.
+pub(crate) fn requests_of<T>(mut items: &[T], key_of: impl Fn(&T) -> &[u8]) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let count = fitting(items.iter().map(&key_of));
+        items.split_off(..count).filter(|part| !part.is_empty())
+    })
+}
+
 /// How many of `keys`, from the first on, fit into one request; at least one if there is any.
-fn fitting(keys: &[RemovedKey<'_>]) -> usize {
+fn fitting<'k>(keys: impl Iterator<Item = &'k [u8]>) -> usize {
     let mut bytes = 0;
-    let has_room = |key: &&RemovedKey<'_>| {
-        bytes += key.key.len();
-        bytes - key.key.len() < REQUEST_BYTES_MAX
+    let has_room = |key: &&[u8]| {
+        bytes += key.len();
+        bytes - key.len() < REQUEST_BYTES_MAX
     };
-    keys.iter().take(REQUEST_KEYS_MAX).take_while(has_room).count()
+    keys.take(REQUEST_KEYS_MAX).take_while(has_room).count()
 }

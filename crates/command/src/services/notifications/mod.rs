@@ -4,6 +4,7 @@
 //! the update succeeds. A plain write does not know what it replaces, and has no order among the updates of its key.
 //! While its events are wanted, it is therefore carried out as an update. It keeps its connection's write quorum.
 
+mod named_keys;
 mod setting;
 pub(crate) mod specs;
 
@@ -18,6 +19,7 @@ use crate::errors::CommandError;
 use crate::request::context::{Context, Flow};
 use crate::request::updates::{self, Motive, WriteWay, write_way};
 
+pub use named_keys::NamedKeys;
 pub use setting::start_notifications;
 pub(crate) use setting::{ask_for_classes, merge, set_classes, show_to_peer};
 
