@@ -9,8 +9,6 @@ const PROTECTED_MODE: &str = "DENIED Redis is running in protected mode because 
     is set. In this mode connections are only accepted from the loopback interface. To serve other machines, give this node \
     of ringkv a `requirepass` or a `sentinel_requirepass`, or set `protected_mode = false`.";
 const TLS_ONLY: &str = "ERR this node serves only clients that use TLS, on its Sentinel port too";
-const FAILOVER_NEEDS_PASSWORD: &str =
-    "DENIED SENTINEL FAILOVER needs `sentinel_requirepass`, or a client on the machine of this node";
 
 /// What a client of another machine needs on the data port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,10 +24,15 @@ impl DataAccess {
     fn of(runtime_config: &RuntimeConfig) -> Self {
         match runtime_config.has_password() {
             false if runtime_config.is_protected() => Self::Closed,
-            false if runtime_config.users.verify(b"default", b"") == Some(true) => Self::Open,
+            false if is_unrestricted(runtime_config) => Self::Open,
             true | false => Self::Password,
         }
     }
+}
+
+/// Whether a client that is served on the data port may do everything there without a login.
+pub(super) fn is_unrestricted(runtime_config: &RuntimeConfig) -> bool {
+    !runtime_config.has_password() && runtime_config.users.verify(b"default", b"") == Some(true)
 }
 
 /// The settings that decide who is served.
@@ -66,11 +69,6 @@ impl Guards {
         (self.is_tls_only && !origin.uses_tls).then_some(TLS_ONLY)
     }
 
-    /// Why a client may not use SENTINEL FAILOVER, which closes connections of the data port.
-    pub(super) fn failover_refusal(self, origin: Origin) -> Option<&'static str> {
-        (self.data != DataAccess::Open && self.is_stranger(origin)).then_some(FAILOVER_NEEDS_PASSWORD)
-    }
-
     /// Whether the client may be anybody on the network.
     fn is_stranger(self, origin: Origin) -> bool {
         !origin.is_local && !self.has_own_password
@@ -99,20 +97,13 @@ mod tests {
     }
 
     #[test]
-    fn a_client_of_another_machine_changes_nothing_that_it_could_not_change_on_the_data_port() {
-        for (data, has_own_password, is_served, may_fail_over) in [
-            (Closed, false, false, false),
-            (Password, false, true, false),
-            (Open, false, true, true),
-            (Closed, true, true, true),
-            (Password, true, true, true),
-        ] {
+    fn only_protected_mode_refuses_a_client_of_another_machine() {
+        for (data, has_own_password, is_served) in
+            [(Closed, false, false), (Password, false, true), (Open, false, true), (Closed, true, true)]
+        {
             let guards = Guards { data, has_own_password, is_tls_only: false };
-            let allowed = |is_local| {
-                let origin = Origin { is_local, uses_tls: false };
-                (guards.refusal(origin).is_none(), guards.failover_refusal(origin).is_none())
-            };
-            assert_eq!((allowed(false), allowed(true)), ((is_served, may_fail_over), (true, true)), "{guards:?}");
+            let allowed = |is_local| guards.refusal(Origin { is_local, uses_tls: false }).is_none();
+            assert_eq!((allowed(false), allowed(true)), (is_served, true), "{guards:?}");
         }
     }
 

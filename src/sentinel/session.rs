@@ -8,7 +8,7 @@ use ringkv_base::redis_version::RedisVersion;
 use ringkv_command::errors::CommandError;
 use ringkv_command::{hex_node_id, parse_protocol, printable, write_pong};
 
-use super::guards::{Guards, Origin};
+use super::guards::{Origin, is_unrestricted};
 use super::monitor::Monitor;
 use super::names::{Name, Views};
 use super::replies::{self, Fields};
@@ -17,6 +17,7 @@ use super::view::{Address, Endpoint, View};
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const NO_MASTER: &str = "MASTERDOWN this node knows of no node that is ready; ask another Sentinel";
+const FAILOVER_NEEDS_LOGIN: &str = "NOAUTH SENTINEL FAILOVER needs a login as a user of the data port";
 const FAILOVER_NOT_PERMITTED: &str = "NOPERM SENTINEL FAILOVER needs a user with all permissions";
 
 type Served = Result<(), CommandError>;
@@ -45,9 +46,17 @@ enum Access {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Login {
     Missing,
+    /// As nobody, at a port that needs no password.
+    Anonymous,
     /// A user of the data port who may not do everything there.
     Limited,
     Unlimited,
+}
+
+impl Login {
+    fn of_user(is_unlimited: bool) -> Self {
+        if is_unlimited { Self::Unlimited } else { Self::Limited }
+    }
 }
 
 /// What a client has shown of how it reads SENTINEL MASTERS.
@@ -162,7 +171,7 @@ impl<'a> Session<'a> {
             endpoint,
             protocol: Protocol::default(),
             login: if monitor.server.settings.sentinel_requirepass.is_none() {
-                Login::Unlimited
+                Login::Anonymous
             } else {
                 Login::Missing
             },
@@ -228,7 +237,7 @@ impl<'a> Session<'a> {
 
     fn auth(&mut self, args: &[&[u8]]) -> Served {
         match args {
-            [_] if self.monitor.server.settings.sentinel_requirepass.is_none() => {
+            [password] if self.default_login(password) == Some(Login::Anonymous) => {
                 Err(CommandError::NoPasswordConfigured)
             }
             [password] => self.authenticate(b"default", password),
@@ -238,20 +247,27 @@ impl<'a> Session<'a> {
         self.ok()
     }
 
-    /// `default` has the password of this port. All other users are those of the data port.
+    /// The login of `default`, which has the password of this port. Without one, it has those of the data port, and any other
+    /// password is passed over: clients send the same login to all Sentinels.
+    fn default_login(&self, password: &[u8]) -> Option<Login> {
+        let server = &self.monitor.server;
+        if let Some(required) = &server.settings.sentinel_requirepass {
+            return required.matches(password).then_some(Login::Unlimited);
+        }
+        let verified = server.users().verify(b"default", password).filter(|_| !server.users().is_open(b"default"));
+        Some(verified.map_or(Login::Anonymous, Login::of_user))
+    }
+
+    /// All users but `default` are those of the data port.
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Served {
         let server = &self.monitor.server;
         let login = if user == b"default" {
-            let required = server.settings.sentinel_requirepass.as_ref();
-            required.is_none_or(|required| required.matches(password)).then_some(Login::Unlimited)
+            self.default_login(password)
         } else if server.settings.sentinel_requirepass.is_some() && server.users().is_open(user) {
             // Anybody can log in as a user with `nopass`.
             None
         } else {
-            server
-                .users()
-                .verify(user, password)
-                .map(|is_unlimited| if is_unlimited { Login::Unlimited } else { Login::Limited })
+            server.users().verify(user, password).map(Login::of_user)
         };
         self.login = login.ok_or(CommandError::WrongPassword)?;
         Ok(())
@@ -446,11 +462,12 @@ impl<'a> Session<'a> {
             Name::Tag(tag) => Some(tag),
             Name::Spread => return Err(CommandError::text("ERR spread has no single master")),
         };
-        if let Some(refusal) = Guards::of(&self.monitor.server).failover_refusal(self.origin) {
-            return Err(CommandError::text(refusal));
-        }
-        if self.login != Login::Unlimited {
-            return Err(CommandError::text(FAILOVER_NOT_PERMITTED));
+        // A failover closes connections of the data port, so it needs all permissions there.
+        match self.login {
+            Login::Unlimited => {}
+            Login::Anonymous if is_unrestricted(&self.monitor.server.runtime_config) => {}
+            Login::Anonymous | Login::Missing => return Err(CommandError::text(FAILOVER_NEEDS_LOGIN)),
+            Login::Limited => return Err(CommandError::text(FAILOVER_NOT_PERMITTED)),
         }
         if !self.monitor.fail_over(tag.as_deref()) {
             return Err(CommandError::text("NOGOODSLAVE No suitable replica to promote"));

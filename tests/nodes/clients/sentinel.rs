@@ -237,6 +237,22 @@ fn the_port_reaches_no_key_and_bounds_what_a_client_sends() {
 }
 
 #[test]
+fn a_failover_needs_a_login_if_the_node_has_a_password_or_a_restricted_default_user() {
+    let cluster = Cluster::start(&Layout { sentinels: 1, ..Layout::of(1) });
+    let (mut admin, mut client) = (cluster.node(0).client(), sentinel(&cluster, 0));
+    assert!(ask(&mut client, "SENTINEL FAILOVER mymaster").is_error("NOGOODSLAVE"));
+    for rules in ["-flushall", "+@all >sesame"] {
+        assert_eq!(ask(&mut admin, &format!("ACL SETUSER default {rules}")), Reply::ok());
+        for login in ["PING", "AUTH wrong", "AUTH default wrong"] {
+            ask(&mut client, login);
+            assert!(ask(&mut client, "SENTINEL FAILOVER mymaster").is_error("NOAUTH"), "{rules}: {login}");
+        }
+    }
+    assert_eq!(ask(&mut client, "AUTH sesame"), Reply::ok());
+    assert!(ask(&mut client, "SENTINEL FAILOVER mymaster").is_error("NOGOODSLAVE"));
+}
+
+#[test]
 fn users_log_in_and_valkeys_names_are_known() {
     let server = "sentinel_requirepass = 'sesame'".to_owned();
     let cluster = Cluster::start(&Layout { sentinels: 1, server, ..Layout::of(1) });
