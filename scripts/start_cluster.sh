@@ -247,6 +247,7 @@ launch() {
         # With port 0 the system chooses a free one.
         port=$(further_port "$1" "$HTTP_PORT_OFFSET" 127.0.0.1)
         options+=(--http "127.0.0.1:$port")
+        if ! is_configured http_anonymous_kv; then variables+=(RINGKV_HTTP_ANONYMOUS_KV=yes); fi
         if ((port)); then DASHBOARD=${DASHBOARD:-http://127.0.0.1:$port/}; fi
     fi
     if ! is_configured sentinel_port; then

@@ -24,6 +24,8 @@ const PROTECTED: &str = "DENIED this node is in protected mode and serves only i
                          switch protected mode off";
 const NOT_RESTORED: &str = "LOADING this cluster waits for `ringkv restore`";
 const NEEDS_CERTIFICATE: &str = "this node serves only clients with a certificate; use https:// and present one, or log in as a user with a password";
+const NEEDS_LOGIN: &str =
+    "the JSON interface needs a login as a user with a password, or the setting `http_anonymous_kv`";
 
 /// What a path stands for.
 #[derive(Clone, Copy)]
@@ -107,7 +109,11 @@ pub(super) async fn respond(
             let info = client.await?.info(&["everything"]).await?;
             Ok(with_body(metrics::CONTENT_TYPE, metrics::render(server, &info)))
         }
-        Route::Key(operation) => serve_key(server, client.await?, operation, body).await,
+        Route::Key(operation) => {
+            let client = client.await?;
+            check_key_access(server, &head.headers)?;
+            serve_key(server, client, operation, body).await
+        }
     }
 }
 
@@ -157,6 +163,15 @@ async fn log_in(service: &Service, endpoints: Endpoints, headers: &HeaderMap) ->
 fn is_certificate_the_only_guard(server: &Server, credentials: Option<&Credentials>) -> bool {
     server.tls.as_ref().is_some_and(|tls| tls.config().auth_clients == TlsAuthClients::Yes)
         && server.users().is_open(credentials.map_or(DEFAULT_USER, |credentials| &credentials.user))
+}
+
+/// Refuses a request for keys that has shown no password. A port that was opened for metrics must not expose the keys to
+/// whatever can be made to send a POST.
+fn check_key_access(server: &Server, headers: &HeaderMap) -> Result<(), HttpError> {
+    let credentials = headers.get(AUTHORIZATION).map(|header| Credentials::parse(header.as_bytes())).transpose()?;
+    let has_shown_password = credentials.is_some_and(|credentials| !server.users().is_open(&credentials.user));
+    let is_allowed = has_shown_password || server.settings.http_anonymous_kv;
+    is_allowed.then_some(()).ok_or_else(|| HttpError::new(StatusCode::FORBIDDEN, NEEDS_LOGIN))
 }
 
 async fn serve_key(

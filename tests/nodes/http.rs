@@ -13,7 +13,7 @@ use crate::harness::{Cluster, Layout, NodeProcess, Ports, Reply, Signal, TIMEOUT
 
 fn start(nodes: usize) -> Cluster {
     Cluster::start(&Layout {
-        server: "http = '127.0.0.1:0'".to_owned(),
+        server: "http = '127.0.0.1:0'\nhttp_anonymous_kv = true".to_owned(),
         read_quorum: nodes.min(2),
         ..Layout::of(nodes)
     })
@@ -149,6 +149,20 @@ fn all_but_the_health_checks_need_the_password() {
     assert_eq!(statuses(http.with("Authorization: Bearer open:sesame")), [200; 4]);
     assert_eq!(statuses(http.as_user("default:open:sesame")), [200; 4]);
     assert_eq!(statuses(http.as_user(":open:sesame")), [200; 4]);
+}
+
+#[test]
+fn by_default_keys_are_served_only_to_a_user_with_a_password() {
+    let cluster = Cluster::start(&Layout { server: "http = '127.0.0.1:0'".to_owned(), ..Layout::of(1) });
+    let (http, mut client) = (Http::of(cluster.node(0)), cluster.node(0).client());
+    for (name, password) in [("open", "nopass"), ("app", ">sesame")] {
+        assert_eq!(client.ask(&["ACL", "SETUSER", name, "on", password, "~*", "+@all"]), Reply::ok());
+    }
+    for http in [http.with("Accept: */*"), http.with("Authorization: Bearer any"), http.as_user("open:any")] {
+        assert_eq!(["get", "set", "delete"].map(|operation| http.kv(operation, r#"{"key":"k"}"#).0), [403; 3]);
+        assert_eq!(http.get("/metrics").0, 200);
+    }
+    assert_eq!(http.as_user("app:sesame").kv("set", r#"{"key":"k","value":"v"}"#).0, 200);
 }
 
 #[test]

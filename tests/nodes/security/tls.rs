@@ -232,7 +232,7 @@ fn plain_http(port: u16, target: &str, credentials: Option<&str>) -> Option<u16>
 fn plain_http_is_no_way_around_client_certificates() {
     require!(Openssl, RedisCliWithTls);
     let (files, http) = (Certificates::new(), Ports::reserve(1));
-    let mut cluster = files.configure(1, &format!("http = '127.0.0.1:{}'", http.numbers[0]));
+    let mut cluster = files.configure(1, &format!("http = '127.0.0.1:{}'\nhttp_anonymous_kv = true", http.numbers[0]));
     set_tls_ports(&cluster, &cluster.ports);
     cluster.spawn(0);
     let status = |target, credentials| plain_http(http.numbers[0], target, credentials);

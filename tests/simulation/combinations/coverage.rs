@@ -24,7 +24,7 @@ const EXCEPTED_SETTINGS: &[(&str, &[&str])] = &[
             "unixsocket*",
             "worker_threads",
             "supervised",
-            "http",
+            "http*",
             "sentinel_*",
             "tls_*",
         ],

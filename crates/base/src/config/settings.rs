@@ -206,6 +206,8 @@ server_settings! {
     /// The address of the dashboard, metrics, health checks and the JSON interface.
     http: Option<String> = None, Text::new("ADDR", "host:port").checked_by(parse_http_address),
         of_machine(), heading(SERVING), page("http.md");
+    /// Whether the JSON interface serves requests that do not log in with a password.
+    http_anonymous_kv: bool = false, Kind::Switch, heading(SERVING), page("http.md#access");
     /// What the cluster looks like to clients: one Redis or one shard, one Redis behind a balancer, or a shard for each node.
     client_view: ClientView = ClientView::default(), Kind::Choice(ClientView::WORDS),
         heading(SERVING), page("clients.md#what-the-cluster-looks-like");

@@ -35,7 +35,14 @@ const PARTS: &[Part] = &[
     part(
         "who may connect",
         Fate::Compared,
-        &["requirepass", "sentinel_requirepass", "protected_mode", "tls_auth_clients", "tls_replication"],
+        &[
+            "requirepass",
+            "sentinel_requirepass",
+            "protected_mode",
+            "http_anonymous_kv",
+            "tls_auth_clients",
+            "tls_replication",
+        ],
     ),
     part(
         "quorums and timeouts",
