@@ -30,6 +30,7 @@ pub mod network;
 mod original;
 mod output;
 mod pod;
+mod process_title;
 mod redis_conf;
 mod redis_flags;
 mod restart;
@@ -68,19 +69,25 @@ const DEFAULT_FILE: &str = "cluster.toml";
 /// The exit code is 0 if that went well, 1 if it failed, 2 for a mistake in the arguments or the configuration; that of
 /// `ringkv status` tells the state of the cluster.
 pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> ExitCode {
-    let outcome = match environment::parse(&std::env::args_os().collect::<Vec<_>>()) {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    if let Err(error) = process_title::hide_secrets(&arguments) {
+        warn(vec![format!(
+            "other accounts can read the passwords among the arguments, which cannot be overwritten: {error}"
+        )]);
+    }
+    let outcome = match environment::parse(&arguments) {
         Ok(cli) => execute(cli, serve),
         Err(error) => {
             // Help and version are "errors" that belong on standard output.
             let exit_code = if error.use_stderr() { ExitCode::from(USAGE_ERROR) } else { ExitCode::SUCCESS };
             let text = error.render().to_string();
-            let shown = secrets::without_logins(text.clone(), std::env::args_os());
+            let shown = secrets::without_logins(text.clone(), arguments.iter().cloned());
             write_final(move || if shown == text { error.print() } else { write!(io::stderr(), "{shown}") });
             return exit_code;
         }
     };
     let report = |mut failure: Failure| {
-        failure.message = secrets::without_logins(failure.message, std::env::args_os());
+        failure.message = secrets::without_logins(failure.message, arguments.iter().cloned());
         failure.report()
     };
     outcome.map_or_else(report, ExitCode::from)

@@ -1,8 +1,9 @@
-//! Secrets and passwords from files that begin with a byte order mark.
+//! Secrets and passwords among the arguments, and from files that begin with a byte order mark.
 
 use std::fs;
+use std::process::Stdio;
 
-use crate::harness::{Cluster, Layout, Reply, ringkv_command};
+use crate::harness::{Cluster, Layout, Ports, RawClient, Reply, TIMEOUT, poll_for, ringkv_command};
 
 const MARKED: &str = "\u{feff}sesame";
 
@@ -29,4 +30,18 @@ fn a_byte_order_mark_is_named_and_stays_a_part_of_the_secret() {
         assert_eq!(output.status.success(), has_succeeded, "{arguments}: {text}");
     }
     assert_eq!(cluster.node(0).client().ask(&["AUTH", MARKED]), Reply::ok());
+}
+
+#[test]
+fn the_list_of_processes_shows_no_password() {
+    let ports = Ports::reserve(1);
+    let arguments = format!("--port {} --in-memory --requirepass sesame --masterauth=sesame", ports.numbers[0]);
+    let mut node = ringkv_command(None).args(arguments.split(' ')).stderr(Stdio::null()).spawn().unwrap();
+    let client = poll_for(TIMEOUT, || RawClient::try_connect(ports.numbers[0]).ok());
+    let login = client.map(|mut client| client.ask(&["AUTH", "sesame"]));
+    let shown = fs::read_to_string(format!("/proc/{}/cmdline", node.id()));
+    node.kill().unwrap();
+    node.wait().unwrap();
+    assert_eq!(login, Some(Reply::ok()));
+    assert!(shown.unwrap().replace('\0', " ").contains(&arguments.replace("sesame", "******")));
 }
