@@ -1,12 +1,13 @@
 # Three nodes on the ports 7001 to 7003 of this machine, with dashboards on 8001 to 8003. Other containers may also use
 # Sentinel mode, at node-1:26379 to node-3:26379. See docs/installing.md.
 #
-#     RINGKV_PASSWORD=... docker compose up --build --wait
+#     RINGKV_PASSWORD=... RINGKV_SECRET=... docker compose up --build --wait
 name: ringkv
 
 x-environment: &environment
   RINGKV_CONFIG: /etc/ringkv/cluster.toml
   RINGKV_REQUIREPASS: ${RINGKV_PASSWORD:?set RINGKV_PASSWORD to a password for the cluster}
+  RINGKV_SECRET: ${RINGKV_SECRET:?set RINGKV_SECRET to the output of openssl rand -hex 32, and keep it}
 
 x-node: &node
   build: .

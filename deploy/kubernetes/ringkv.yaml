@@ -84,6 +84,7 @@ spec:
             - { name: RINGKV_CONFIG, value: /etc/ringkv/cluster.toml }
             - { name: RINGKV_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RINGKV_REQUIREPASS, valueFrom: { secretKeyRef: { name: ringkv, key: password } } }
+            - { name: RINGKV_SECRET, valueFrom: { secretKeyRef: { name: ringkv, key: secret } } }
             - { name: RINGKV_CLIENT_VIEW, value: single } # The service is a balancer. For cluster clients: cluster.
             - { name: RINGKV_SENTINEL_PORT, value: "26379" }
           ports:

@@ -133,6 +133,20 @@ fn a_directory_that_cannot_be_written_stops_the_start_and_names_both_ways_out() 
     assert!(["ringkv-data/", "--dir", "--in-memory"].iter().all(|part| log.contains(part)), "{log}");
 }
 
+#[test]
+fn compose_and_the_manifest_give_the_nodes_a_secret_that_is_not_the_password() {
+    assert!(include_str!("../../compose.yaml").contains("RINGKV_SECRET: ${RINGKV_SECRET:?"));
+    let variable = "RINGKV_SECRET, valueFrom: { secretKeyRef: { name: ringkv, key: secret } }";
+    assert!(include_str!("../../deploy/kubernetes/ringkv.yaml").contains(variable));
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/compose/cluster.toml");
+    for (secret, lacks_own) in [("", true), ("between the nodes", false)] {
+        let variables = [("RINGKV_REQUIREPASS", "of the clients"), ("RINGKV_SECRET", secret)];
+        let output = ringkv_command(None).args(["check", file]).envs(variables).output().unwrap();
+        let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(shown.contains("the nodes have no secret that clients do not know"), lacks_own, "{shown}");
+    }
+}
+
 /// The test of the chart checks its file.
 #[test]
 fn each_shipped_file_promises_the_same() {

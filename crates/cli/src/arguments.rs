@@ -13,7 +13,7 @@ use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments};
 use super::pod::PodArguments;
 use super::redis_conf::STANDARD_INPUT;
 use super::ring::RingSource;
-use super::secrets::secret_file;
+use super::secrets::{password, secret_file};
 use super::set::SetArguments;
 use super::setting_flags::SettingFlags;
 use super::simulate::SimulateArguments;
@@ -209,13 +209,23 @@ pub(crate) struct ServeArguments {
     pub(crate) seeds: Vec<String>,
     /// A file with the secret that nodes prove to each other, instead of the file's `secret`
     #[arg(long, value_name = "FILE", env = "RINGKV_SECRET_FILE", value_parser = secret_file)]
-    pub(crate) secret_file: Option<Secret>,
+    pub(super) secret_file: Option<Secret>,
+    /// That secret itself, unless there is a --secret-file
+    #[arg(long, value_name = "SECRET", env = "RINGKV_SECRET", hide_env_values = true, value_parser = password)]
+    pub(super) secret: Option<Secret>,
     /// The settings that outrank those of a file.
     #[command(flatten)]
     pub(super) settings: SettingFlags,
     /// The flags that are further directives of a redis.conf, each as its name and its values.
     #[arg(skip)]
     pub(crate) directives: Directives,
+}
+
+impl ServeArguments {
+    /// The secret of the nodes, if an argument or a variable gives one.
+    pub(crate) fn secret(&self) -> Option<Secret> {
+        self.secret_file.clone().or_else(|| self.secret.clone())
+    }
 }
 
 /// Directives on the command line, and what reading it has found to differ from Redis.

@@ -24,9 +24,10 @@ const SERVICE_SCHEMES: [&str; 3] = ["tcp://", "udp://", "sctp://"];
 /// How the names of all variables begin.
 const PREFIX: &str = "RINGKV_";
 /// The variables that decide who is served, without [`PREFIX`]. Without `BIND` a node serves only its own machine.
-const GUARDS: [&str; 10] = [
+const GUARDS: [&str; 11] = [
     "REQUIREPASS",
     "SENTINEL_REQUIREPASS",
+    "SECRET",
     "SECRET_FILE",
     "PROTECTED_MODE",
     "TLS_PORT",

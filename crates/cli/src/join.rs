@@ -117,7 +117,7 @@ impl JoinArguments {
         {
             words.extend(value.into_iter().flat_map(|value| [option.to_owned(), value]));
         }
-        let has_only_secret = !has_file && self.serve.secret_file.is_some();
+        let has_only_secret = !has_file && self.serve.secret().is_some();
         let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
         let limits = Limits::of(&own.server);

@@ -153,6 +153,7 @@ impl ServeArguments {
 
     /// Puts the arguments into the configuration of a node whose default directory has this `name`.
     fn apply_as(self, loaded: &mut LoadedConfig, node: NodeNumber, name: &str) -> Result<(), ConfigError> {
+        let secret = self.secret();
         let mut acl_files = self.directives.acl_files;
         if !self.directives.lines.is_empty() {
             let conf =
@@ -176,7 +177,7 @@ impl ServeArguments {
         if let Some(port) = self.settings.tls_port() {
             loaded.set_tls_port(node, port);
         }
-        loaded.cluster.secret = self.secret_file.or(loaded.cluster.secret.take());
+        loaded.cluster.secret = secret.or(loaded.cluster.secret.take());
         loaded.apply_default_secret();
         loaded.check(node)
     }

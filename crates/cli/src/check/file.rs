@@ -39,7 +39,7 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<Checked, 
         nodes.push(own.server);
     }
     config.server.requirepass = password.or(config.server.requirepass);
-    config.cluster.secret = arguments.secret_file.clone().or(config.cluster.secret);
+    config.cluster.secret = arguments.secret().or(config.cluster.secret);
     config.apply_default_secret();
     finish(&config, &nodes, file, lines, warnings)
 }
