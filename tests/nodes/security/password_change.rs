@@ -1,4 +1,4 @@
-//! Rolling restarts of a cluster whose password is also its secret.
+//! New passwords for a cluster whose password is also its secret.
 
 use std::fs;
 use std::path::PathBuf;
@@ -94,4 +94,30 @@ fn a_secret_of_its_own_replaces_the_password_in_the_same_way_and_is_not_written_
         nodes.assert_whole();
     }
     wait_until("the files are gone", || (0..3).all(|index| !nodes.file(index).exists()));
+}
+
+#[test]
+fn a_password_that_a_command_has_removed_admits_no_node() {
+    for commands in [&[&["resetpass", ">second"][..]][..], &[&[">second"], &["<first"]]] {
+        let mut nodes = Nodes::start();
+        for rules in commands {
+            assert_eq!(nodes.ask(0, &[&["ACL", "SETUSER", "default"], *rules].concat()), Reply::ok());
+            nodes.passwords = ["second"; 3];
+        }
+        wait_until("no directory has the former password", || (0..3).all(|index| !nodes.file(index).exists()));
+
+        // A node with its directory has the new secret, whatever it is configured with.
+        nodes.cluster.kill(1);
+        nodes.cluster.spawn(1);
+        nodes.assert_whole();
+        nodes.cluster.kill(2);
+        fs::remove_dir_all(nodes.data.path().join("node-3")).unwrap();
+        nodes.cluster.spawn(2);
+        wait_until("it is refused", || nodes.cluster.node(2).log().contains("secret differs"));
+        assert!(nodes.ask(0, &["INFO", "ring"]).text().contains("peers_up:1"));
+        if commands.len() == 1 {
+            nodes.restart(2, "second");
+            nodes.assert_whole();
+        }
+    }
 }

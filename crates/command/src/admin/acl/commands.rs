@@ -14,6 +14,7 @@ use crate::integer::parse_i64;
 use crate::request::context::{Context, Flow};
 
 use super::command_rules::commands_in;
+use super::former_password::{is_secret_a_password, retire};
 use super::permissions::Denial;
 use super::rule::{RuleSource, hex, is_word, join_selectors};
 use super::selector::Selector;
@@ -86,6 +87,7 @@ pub(crate) fn set_user(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         .map_err(|word| quoting("Unmatched parenthesis in acl selector starting at", word, "."))?;
     let source = RuleSource::Operator(context.server.users().pubsub_default());
     let generation = context.server.users().generation();
+    let may_retire_secret = name == DEFAULT_USER && is_secret_a_password(context.server);
     context.server.users().change(name, new_version(context), |mut user| {
         for rule in &rules {
             user.apply(rule, source)
@@ -93,7 +95,15 @@ pub(crate) fn set_user(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         }
         Ok(Some(user))
     })?;
-    Ok(replication::publish(context.server, generation, b"+OK\r\n".to_vec()))
+    if !may_retire_secret {
+        return Ok(replication::publish(context.server, generation, b"+OK\r\n".to_vec()));
+    }
+    let added = rules.iter().rev().find_map(|rule| Secret::parse(str::from_utf8(rule.strip_prefix(b">")?).ok()?).ok());
+    let (stored, retired) = (replication::until_stored(context.server, generation), retire(context.server, added));
+    Ok(Flow::task(async move {
+        let error = stored.await.or(retired.await);
+        error.map_or_else(|| "+OK\r\n".into(), |error| reply::encoded_error(&error))
+    }))
 }
 
 /// ACL DELUSER: deletes users, which closes their connections, and replies how many there were.
@@ -122,14 +132,17 @@ pub(crate) fn share_password(
         && users.is_requirepass(&passwords)
         && (password.is_none() || password == context.server.replica.config.secret.as_ref());
     let stored = replication::until_stored(context.server, users.generation());
+    let may_retire_secret = is_secret_a_password(context.server);
     let changed = users.change(DEFAULT_USER, new_version(context), |mut user| {
         (user.passwords, user.uses_requirepass) = (passwords, is_configured);
         Ok(Some(user))
     });
+    let retired = may_retire_secret.then(|| retire(context.server, password.cloned()));
     async move {
-        match changed {
-            Ok(()) => stored.await,
-            Err(error) => Some(format!("{error}; the password has not changed")),
+        match (changed, retired) {
+            (Ok(()), None) => stored.await,
+            (Ok(()), Some(retired)) => stored.await.or(retired.await),
+            (Err(error), _) => Some(format!("{error}; the password has not changed")),
         }
     }
 }

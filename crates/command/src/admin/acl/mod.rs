@@ -8,6 +8,7 @@ mod change;
 mod command_rules;
 pub(crate) mod commands;
 mod file;
+mod former_password;
 mod log;
 mod login;
 mod peers;

@@ -27,7 +27,11 @@ pub(crate) fn needs_dialback(server: &Server) -> bool {
     let can_log_in = match &server.replica.config.secret {
         None => user.is_open(),
         // Clients know this one.
-        Some(secret) if server.settings.requirepass.as_ref() == Some(secret) || is_former_password() => {
+        Some(secret)
+            if server.settings.requirepass.as_ref() == Some(secret)
+                || user.has_password(secret)
+                || is_former_password() =>
+        {
             user.accepts(&hash(secret.reveal().as_bytes()))
         }
         Some(_) => return false,

@@ -117,6 +117,11 @@ impl User {
         self.is_enabled & hashes.iter().fold(*accepts_any, |found, known| found | bool::from(known.ct_eq(hash)))
     }
 
+    /// Whether `password` is among its passwords, even if it is switched off.
+    pub(super) fn has_password(&self, password: &Secret) -> bool {
+        self.passwords.hashes.contains(&hash(password.reveal().as_bytes()))
+    }
+
     /// Whether it logs in without a password.
     pub(super) fn is_open(&self) -> bool {
         self.is_enabled && self.passwords.accepts_any
