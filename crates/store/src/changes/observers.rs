@@ -298,7 +298,12 @@ impl CommitRules {
     }
 
     /// Reports records that were dropped together. `has_record` tells whether a key still has one.
-    pub(crate) fn note_dropped(&self, dropped: &DroppedRecords, cause: Cause, has_record: impl Fn(&[u8]) -> bool) {
+    pub(crate) fn note_dropped(
+        &self,
+        dropped: &DroppedRecords,
+        cause_of: impl Fn(&StoredRecord) -> Cause,
+        has_record: impl Fn(&[u8]) -> bool,
+    ) {
         if self.observers.present.load(Ordering::Relaxed) & !WATCHED_KEYS <= JOURNAL {
             return;
         }
@@ -308,7 +313,7 @@ impl CommitRules {
             ringkv_base::util::sort::by_key(&mut records, |record| std::cmp::Reverse(record.version()));
         }
         for record in records {
-            self.note(Change::Removal { record, cause, is_covered: has_record(record.key()) });
+            self.note(Change::Removal { record, cause: cause_of(record), is_covered: has_record(record.key()) });
         }
     }
 

@@ -262,7 +262,7 @@ impl LocalKvStore {
             }
             table.drop_up_to(up_to, context.max_hlc, context.hash_state, &mut dropped);
         });
-        self.commit_rules.note_dropped(&dropped, Cause::Discard, |_| false);
+        self.commit_rules.note_dropped(&dropped, |_| Cause::Discard, |_| false);
         dropped
     }
 }

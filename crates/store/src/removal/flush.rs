@@ -10,12 +10,14 @@ use parking_lot::Mutex;
 use ringkv_base::flush::{FlushMarker, FlushMarkers, MarkerSet};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
+use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Hlc, Version};
 
 use crate::LocalKvStore;
 use crate::changes::change::Cause;
 use crate::changes::entry::Entry;
 use crate::records::memory::used_bytes;
+use crate::records::record::StoredRecord;
 use crate::records::slot_table::{DroppedRecords, SlotTable};
 
 /// Slots that one call searches for keys that a flush skipped.
@@ -147,14 +149,16 @@ impl LocalKvStore {
     }
 
     /// Applies the horizon of an eviction, which is a committed marker, to the next page of a slot.
-    pub fn evict_page(&self, slot: Slot, horizon: Version) -> EvictedPage {
+    pub fn evict_page(&self, slot: Slot, horizon: Version, now: UnixMs) -> EvictedPage {
         let mut dropped = DroppedRecords::default();
         let mut table = self.slots[slot.as_usize()].lock();
         let live_before = table.stats.live;
         let pending_before = table.pending.bytes();
         let visited = table.evict_page(horizon, &self.hash_state, &mut dropped);
         self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
-        self.note_dropped(&table, &dropped, Cause::Eviction);
+        // A value that the sweep has not come to yet has expired all the same, and has that event.
+        let cause_of = |record: &StoredRecord| if record.is_expired(now) { Cause::Expiry } else { Cause::Eviction };
+        self.note_dropped(&table, &dropped, cause_of);
         let bytes = dropped.iter().map(used_bytes).sum();
         EvictedPage {
             visited,
@@ -189,7 +193,7 @@ impl LocalKvStore {
                 self.apply_markers(&markers, slot, &mut table, &mut dropped);
                 removed += dropped.records();
                 match removed <= CAPTURED_RECORDS_MAX {
-                    true => self.note_dropped(&table, &dropped, Cause::Flush),
+                    true => self.note_dropped(&table, &dropped, |_| Cause::Flush),
                     false => captures.lose_all(),
                 }
                 flushed.dropped.append(dropped);
@@ -213,8 +217,8 @@ impl LocalKvStore {
     }
 
     /// Tells the observers of the records that a slot has just lost.
-    fn note_dropped(&self, table: &SlotTable, dropped: &DroppedRecords, cause: Cause) {
-        self.commit_rules.note_dropped(dropped, cause, |key| table.newest(self.hashed(key)).is_some());
+    fn note_dropped(&self, table: &SlotTable, dropped: &DroppedRecords, cause_of: impl Fn(&StoredRecord) -> Cause) {
+        self.commit_rules.note_dropped(dropped, cause_of, |key| table.newest(self.hashed(key)).is_some());
     }
 
     /// Applies to a slot the markers that it may apply.

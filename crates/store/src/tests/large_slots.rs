@@ -115,7 +115,7 @@ fn an_eviction_applies_to_each_key_wholly_or_not_yet() {
     bench.set(first, "new", v(KEYS + 1));
     bench.set(last, "new", v(KEYS + 2));
 
-    let mut pages = vec![bench.store.evict_page(bench.slot, horizon)];
+    let mut pages = vec![bench.store.evict_page(bench.slot, horizon, NOW)];
     assert_eq!(bench.revert(first, v(KEYS + 1)), RevertResult::Confirmed);
     assert_eq!(bench.revert(last, v(KEYS + 2)), RevertResult::Confirmed);
     assert_eq!(bench.get(first), None);
@@ -123,7 +123,7 @@ fn an_eviction_applies_to_each_key_wholly_or_not_yet() {
     assert_eq!(bench.get(last).as_deref(), Some("v"));
 
     while !pages.last().unwrap().is_last {
-        pages.push(bench.store.evict_page(bench.slot, horizon));
+        pages.push(bench.store.evict_page(bench.slot, horizon, NOW));
     }
     assert!(pages.iter().all(|page| page.visited < PAGE_MAX));
     assert_eq!(bench.store.live_keys(bench.slot) as u64, KEYS / 2);
@@ -133,7 +133,7 @@ fn an_eviction_applies_to_each_key_wholly_or_not_yet() {
 #[test]
 fn a_flush_does_not_rely_on_an_eviction_that_is_under_way() {
     let bench = filled(Bench::new(), None);
-    assert!(!bench.store.evict_page(bench.slot, v(1_000)).is_last);
+    assert!(!bench.store.evict_page(bench.slot, v(1_000), NOW).is_last);
     drop(bench.store.flush(v(500)));
     assert!(bench.list(bench.slot).iter().all(|record| record.version > v(500)));
 }

@@ -409,7 +409,7 @@ impl Evictor {
         for slot in Slot::all() {
             let newest = self.new_horizon().unwrap_or(horizon);
             loop {
-                let page = replica.store.evict_page(slot, newest);
+                let page = replica.store.evict_page(slot, newest, replica.wall.now());
                 node.memory.evicted_keys.fetch_add(page.values.into(), Ordering::Relaxed);
                 node.memory.indexes.note_evicted(page.bytes);
                 self.pace(page.visited).await;

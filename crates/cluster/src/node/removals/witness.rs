@@ -15,14 +15,16 @@ pub(super) fn witness(replica: &Replica, RemovedKey { key, version }: RemovedKey
     store.expire_key(slot, key, now);
     // A removal is noted before the record changes, so it has to be looked for after the record.
     let (newest, live) = store.base(slot, key, now);
+    // Without a record, the newest version is that of a flush or of the horizon of an eviction, and of no write.
+    let is_overwritten = newest.version > version && store.version_of(slot, key).is_some();
     // A removal is marked as published before it is closed, so the mark has to be looked for last.
     let has_turn = store.observers().is_removal_open(key, version) || newest.version == version && live.is_some();
     match store.observers().recent_removal(key, version) {
         Some(removal) if removal.is_published => Witness::Published,
         _ if replica.syncing.contains(slot) => Witness::NotYet,
-        Some(removal) if newest.version > version && removal.is_preceded_by(newest.version) => Witness::Replaced,
-        None if newest.version > version && store.version_of(slot, key).is_none() => Witness::Flushed,
-        None if newest.version > version => Witness::Replaced,
+        Some(removal) if is_overwritten && removal.is_preceded_by(newest.version) => Witness::Replaced,
+        None if is_overwritten => Witness::Replaced,
+        None if newest.version > version => Witness::Flushed,
         // A horizon is announced before the slots apply it.
         None if newest.version == version && live.is_some() && version > store.flush_markers().committed.of_all() => {
             Witness::NotYet

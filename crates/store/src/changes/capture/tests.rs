@@ -72,7 +72,7 @@ fn a_snapshot_shows_its_moment_whatever_is_written_flushed_or_evicted_meanwhile(
         let marker = bench.tick();
         match seed / 2 {
             0 => drop(bench.store.flush(marker)),
-            1 => while !bench.store.evict_page(Slot::of_key(b"large"), marker).is_last {},
+            1 => while !bench.store.evict_page(Slot::of_key(b"large"), marker, NOW).is_last {},
             _ => {}
         }
         assert!(bench.read(&snapshot, || write_some(300)) == expected, "seed {seed}");
