@@ -60,6 +60,18 @@ restart_victim() {
     }
 }
 
+# Makes the victim the master, which is the node that cluster clients use.
+make_victim_master() {
+    local deadline=$((SECONDS + 30)) port
+    for port in "${PORTS[@]}"; do
+        until [[ $(cli "$port" CLUSTER NODES) =~ :${PORTS[1]}@[0-9]+\ (myself,)?master ]]; do
+            ((SECONDS < deadline)) || die "$VICTIM does not become the master"
+            if [[ $port == "${PORTS[0]}" ]]; then cli "$((port + 6))" SENTINEL FAILOVER mymaster >/dev/null; fi
+            sleep 0.1
+        done
+    done
+}
+
 # ---- hiredis, in redis-cli ----
 
 # expect WHAT EXPECTED GOT
@@ -172,6 +184,7 @@ run_suite() {
 # run_and_restore SUITE: runs the suite, prints how long it took, and restarts the node that it killed.
 run_and_restore() {
     local begin=$SECONDS status=0
+    make_victim_master
     run_suite "$1" || status=$?
     if ((status != 0)); then
         FAILED=$((FAILED + 1))

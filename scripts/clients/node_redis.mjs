@@ -113,7 +113,7 @@ async function checkRefusals() {
 
 async function checkCluster() {
   for (const RESP of [2, 3]) {
-    const client = await cluster(ports.slice(0, 1), { RESP });
+    const client = await cluster(ports.slice(0, 1), { RESP, useReplicas: true });
     await Promise.all(range(1000).map((number) => client.set(`nrc:${number}`, String(number))));
     expect("1000 keys", range(1000).map(String), await Promise.all(range(1000).map((number) => client.get(`nrc:${number}`))));
     expect("masters", 1, client.masters.length);

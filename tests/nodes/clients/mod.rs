@@ -214,7 +214,8 @@ fn a_sync_cluster_client_goes_on_when_a_node_dies() {
     for number in 0..100 {
         connection.set(format!("key:{number}"), "before").unwrap();
     }
-    cluster.kill(1);
+    // The first node is the master.
+    cluster.kill(0);
     assert!((0..100).any(|number| connection.set(format!("key:{number}"), "during").is_err()), "a dead node answered");
     // The nodes may take a moment to agree that it is down.
     let mut connection = poll("all writes after the death", TIMEOUT, || {
@@ -230,14 +231,14 @@ fn a_sync_cluster_client_goes_on_when_a_node_dies() {
 async fn asynchronous_connections_go_on_when_a_node_dies() {
     let mut cluster = three();
     let mut clustered = cluster_client(&cluster).get_async_connection().await.unwrap();
-    let mut manager = managed(client(cluster.ports[1])).await;
-    let mut elsewhere = multiplexed(client(cluster.ports[0])).await;
+    let mut manager = managed(client(cluster.ports[0])).await;
+    let mut elsewhere = multiplexed(client(cluster.ports[1])).await;
     for number in 0..100 {
         clustered.set(format!("key:{number}"), "before").await.unwrap();
     }
     manager.set("managed", "before").await.unwrap();
 
-    cluster.kill(1);
+    cluster.kill(0);
 
     assert!(manager.get("managed").await.is_err(), "a dead node answered");
     assert_eq!(elsewhere.get("managed").await.unwrap().as_deref(), Some("before"));
@@ -250,7 +251,7 @@ async fn asynchronous_connections_go_on_when_a_node_dies() {
         assert_eq!(value.as_deref(), Some("after"));
     }
     // When the node is back, the connection manager reconnects by itself.
-    cluster.spawn(1);
+    cluster.spawn(0);
     cluster.wait_all_ready();
     let value = retry(async || manager.get("managed").await).await;
     assert_eq!(value.as_deref(), Some("after"));
