@@ -95,19 +95,9 @@ impl Session {
         let mut last_shown = self.server.node.persistence.last_change();
         if has_pending {
             let phases = phases.get_or_insert_with(|| PhaseTimer::new(began, Some(self.client.id)));
-            self.client.progress.begin_request(phases.began, self.batch.awaited());
-            let plan = self.batch.take_plan(&self.server, &self.state, now);
-            let written_key = plan.written_key().filter(|_| self.server.node.persistence.syncs_always()).cloned();
-            let end = self.run_plan(plan, start, phases).await;
-            if end == PlanEnd::TakenBack {
+            if self.run_work(start, phases, &mut last_shown).await == PlanEnd::TakenBack {
                 dispatched = DispatchEnd::Batch(BatchEnd::Continue);
             }
-            // What other clients have changed meanwhile would cost a second sync.
-            last_shown = match written_key {
-                _ if end == PlanEnd::Durable => last_shown,
-                Some(key) => last_shown.max(self.server.node.persistence.last_change_of(&key)),
-                None => self.server.node.persistence.last_change(),
-            };
         }
         self.batch.cold.end_batch();
         // No reply shows that a key has expired before its event has left. A deferred command has yet to read its keys.
@@ -339,6 +329,24 @@ impl Session {
         self.server.metrics.errors.add("ERR");
         reply::error(&mut self.batch.out, &format!("ERR Protocol error: {error}"));
         BatchEnd::Close
+    }
+
+    /// Runs the work that the commands have queued. Raises `last_shown` to the number of the last change at this node
+    /// that their replies may rest on.
+    #[inline]
+    async fn run_work(&mut self, start: Start, phases: &mut PhaseTimer, last_shown: &mut u64) -> PlanEnd {
+        self.client.progress.begin_request(phases.began, self.batch.awaited());
+        let plan = self.batch.take_plan(&self.server, &self.state, start.now);
+        let written_key = plan.written_key().filter(|_| self.server.node.persistence.syncs_always()).cloned();
+        let end = self.run_plan(plan, start, phases).await;
+        // To wait for what other clients have changed meanwhile would cost a second sync.
+        let persistence = &self.server.node.persistence;
+        *last_shown = match written_key {
+            _ if end == PlanEnd::Durable => *last_shown,
+            Some(key) => persistence.last_change_of(&key).max(*last_shown),
+            None => persistence.last_change(),
+        };
+        end
     }
 
     /// Runs the plan, and completes the replies of the batch.

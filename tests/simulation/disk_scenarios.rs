@@ -431,12 +431,16 @@ async fn an_update_is_answered_once_any_two_disks_have_it() {
             cluster.assign("n", 0);
             cluster.call(0, "INCR n").await;
             cluster.sleep_ms(100).await;
-            hanging.iter().for_each(|&node| cluster.set_sync_hangs(node, true));
+            for &node in hanging {
+                cluster.set_sync_hangs(node, true);
+            }
             let mut client = cluster.connect(client_node);
             client.send(&["INCR n"]);
             let early = timeout(Duration::from_millis(100), client.reply()).await;
             assert_eq!(early.is_ok(), hanging.len() == 1, "at node {client_node} while {hanging:?} hang");
-            hanging.iter().for_each(|&node| cluster.set_sync_hangs(node, false));
+            for &node in hanging {
+                cluster.set_sync_hangs(node, false);
+            }
             let reply = if let Ok(reply) = early { reply } else { client.reply().await };
             assert_eq!(reply.unwrap(), ":2");
         }

@@ -26,7 +26,7 @@ fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
     assert_golden_requests(CHECKS, "request:", requests);
     assert_eq!(CheckedKey::decode_all(&entries), Some(vec![key]));
     assert!((1..entries.len()).all(|end| CheckedKey::decode_all(&entries[..end]).is_none()));
-    assert_eq!(entries[16], state().is_live.into());
+    assert_eq!(entries[16], u8::from(state().is_live));
     for (flagged, flag) in [(CheckedKey { is_use: false, ..key }, 2), (CheckedKey { is_read_twice: true, ..key }, 4)] {
         let mut bytes = Vec::new();
         flagged.encode(&mut bytes);

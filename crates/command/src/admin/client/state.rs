@@ -21,6 +21,7 @@ use crate::services::transaction::state::{ShownKey, Transaction};
 
 /// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct SessionState {
     /// The RESP version of the replies.
     pub protocol: Protocol,

@@ -52,7 +52,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
             let mut error = match password_sent {
-                Some(sent) => sent.await,
+                Some(sent) => Box::pin(sent).await,
                 None => None,
             };
             if let Some(sent) = events_sent {

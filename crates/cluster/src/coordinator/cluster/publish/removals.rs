@@ -272,7 +272,9 @@ mod tests {
         ] {
             let mut votes = Votes::default();
             for (node, witness) in (0..).zip([first, Some(Gone), Some(Gone)]) {
-                witness.into_iter().for_each(|witness| votes.add(NodeNumber(node), witness, KeyEvent::EVICTED));
+                if let Some(witness) = witness {
+                    votes.add(NodeNumber(node), witness, KeyEvent::EVICTED);
+                }
             }
             let verdict = votes.verdict(2, NodeNumber(1), eligible.clone().map(NodeNumber));
             assert_eq!(verdict, expected, "{first:?} at the first of {eligible:?}");
