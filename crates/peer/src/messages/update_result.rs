@@ -79,7 +79,7 @@ impl UpdateResult {
         Self::Done { reply, changed_slots, is_durable: false }
     }
 
-    /// The same for an update that has changed nothing.
+    /// The result of an update that has changed nothing. Its reply has to wait for this node's disk.
     pub fn unchanged(reply: impl Into<Bytes>) -> Self {
         Self::done(reply.into(), ChangedSlots::new())
     }
