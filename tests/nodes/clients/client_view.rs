@@ -189,7 +189,7 @@ fn ids_are_unique_in_the_default_view() {
 }
 
 #[test]
-fn only_in_a_single_view_do_the_nodes_share_their_run_id_and_their_password() {
+fn the_nodes_share_their_password_in_any_view_and_their_run_id_only_in_a_single_one() {
     let mut cluster = start(3, "single");
     let ids =
         |cluster: &Cluster, field| (0..3).map(|node| cluster.node(node).info(field).unwrap()).collect::<BTreeSet<_>>();
@@ -215,7 +215,7 @@ fn only_in_a_single_view_do_the_nodes_share_their_run_id_and_their_password() {
     assert_eq!(ask(&mut client, "CLIENT VIEW mixed"), Reply::ok());
     assert!(!ask(&mut client, "INFO").text().contains(shared.first().unwrap()));
     assert_eq!(ask(&mut client, "CONFIG SET requirepass sesame"), Reply::ok());
-    assert_eq!([0, 1].map(|node| is_open(cluster.node(node))), [false, true]);
+    assert_eq!([0, 1, 2].map(|node| is_open(cluster.node(node))), [false; 3]);
 }
 
 #[test]

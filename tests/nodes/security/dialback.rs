@@ -39,7 +39,9 @@ fn clients_are_refused_as_nodes_while_members_stay_linked_and_return() {
         let (mut late, refusal) = handshake(&cluster, None);
         assert!(refusal.text().contains("node-2 has not made this connection"), "{refusal:?}");
         assert!(late.ask(&["GET", "k"]).is_error("NO") && matches!(late.ask(&["RGET", "k"]), Reply::Error(_)));
-        assert_eq!(cluster.node(1).client().ask(&["SET", "k", "1"]), Reply::ok());
+        let mut at_other_node = cluster.node(1).client();
+        assert_eq!(at_other_node.ask(&["AUTH", "default", "sesame"]), Reply::ok());
+        assert_eq!(at_other_node.ask(&["SET", "k", "1"]), Reply::ok());
 
         cluster.kill(1);
         assert!(handshake(&cluster, None).1.is_error("NOPERM the dialback has failed"));

@@ -5,7 +5,7 @@
 //! `CONFIG SET save ""`.
 
 use ringkv_base::codec::reply;
-use ringkv_base::config::{ClientView, Effect, Setting};
+use ringkv_base::config::{Effect, Setting};
 
 use crate::admin::acl;
 use crate::errors::CommandError;
@@ -32,8 +32,8 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let classes = change.has(Effect::Events).then_some(change.settings().server.notify_keyspace_events);
     let has_peers = server.replica.topology.members().len() > 1;
     let policy = (has_peers && change.has(Effect::MemoryPolicy)).then_some(change.settings().cluster.maxmemory_policy);
-    // Behind a balancer, a client does not choose the node of its next connection.
-    let shares_password = has_peers && context.state.view == ClientView::Single && change.take(Effect::Password);
+    // Any node serves any key, so a password at only one of them would protect nothing.
+    let shares_password = has_peers && change.take(Effect::Password);
     let password = shares_password.then(|| change.settings().server.requirepass.clone());
     let loss = settings_loss::of(server, &live_settings::current(server), change.settings());
     let change_memory = change.apply().map_err(|why| {
