@@ -165,8 +165,8 @@ fn is_certificate_the_only_guard(server: &Server, credentials: Option<&Credentia
         && server.users().is_open(credentials.map_or(DEFAULT_USER, |credentials| &credentials.user))
 }
 
-/// Refuses a request for keys that has shown no password. A port that was opened for metrics must not expose the keys to
-/// whatever can be made to send a POST.
+/// Refuses a request for keys that has shown no password. A port that was opened for metrics must not expose the keys
+/// to whatever can be made to send a POST.
 fn check_key_access(server: &Server, headers: &HeaderMap) -> Result<(), HttpError> {
     let credentials = headers.get(AUTHORIZATION).map(|header| Credentials::parse(header.as_bytes())).transpose()?;
     let has_shown_password = credentials.is_some_and(|credentials| !server.users().is_open(&credentials.user));

@@ -46,7 +46,7 @@ enum Access {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Login {
     Missing,
-    /// As nobody, at a port that needs no password.
+    /// The client is no user, at a port that needs no password.
     Anonymous,
     /// A user of the data port who may not do everything there.
     Limited,
@@ -247,15 +247,17 @@ impl<'a> Session<'a> {
         self.ok()
     }
 
-    /// The login of `default`, which has the password of this port. Without one, it has those of the data port, and any other
-    /// password is passed over: clients send the same login to all Sentinels.
+    /// The login of `default`, which has the password of this port. Without one, it has those of the data port, and any
+    /// other password is passed over: clients send the same login to all Sentinels.
     fn default_login(&self, password: &[u8]) -> Option<Login> {
         let server = &self.monitor.server;
         if let Some(required) = &server.settings.sentinel_requirepass {
             return required.matches(password).then_some(Login::Unlimited);
         }
-        let verified = server.users().verify(b"default", password).filter(|_| !server.users().is_open(b"default"));
-        Some(verified.map_or(Login::Anonymous, Login::of_user))
+        if server.users().is_open(b"default") {
+            return Some(Login::Anonymous);
+        }
+        Some(server.users().verify(b"default", password).map_or(Login::Anonymous, Login::of_user))
     }
 
     /// All users but `default` are those of the data port.

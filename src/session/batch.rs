@@ -102,7 +102,7 @@ impl Session {
         self.batch.cold.end_batch();
         // No reply shows that a key has expired before its event has left. A deferred command has yet to read its keys.
         let is_deferred = matches!(dispatched, DispatchEnd::LoneCommand(LoneCommand::Deferred(_)));
-        if let Some(events) = asked_events.take_if(|_| !is_deferred) {
+        if !is_deferred && let Some(events) = asked_events.take() {
             Box::pin(events.publish(&self.server.updates)).await;
         }
         if self.closes_for_quorum_error() {
@@ -337,7 +337,8 @@ impl Session {
     async fn run_work(&mut self, start: Start, phases: &mut PhaseTimer, last_shown: &mut u64) -> PlanEnd {
         self.client.progress.begin_request(phases.began, self.batch.awaited());
         let plan = self.batch.take_plan(&self.server, &self.state, start.now);
-        let written_key = plan.written_key().filter(|_| self.server.node.persistence.syncs_always()).cloned();
+        let awaits_sync = self.server.node.persistence.syncs_always();
+        let written_key = if awaits_sync { plan.written_key().cloned() } else { None };
         let end = self.run_plan(plan, start, phases).await;
         // To wait for what other clients have changed meanwhile would cost a second sync.
         let persistence = &self.server.node.persistence;

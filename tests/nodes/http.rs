@@ -98,7 +98,8 @@ fn a_node_that_closes_connections_without_a_quorum_still_explains_it_over_http()
 #[test]
 fn bad_requests_are_explained_and_change_nothing() {
     let cluster = start(1);
-    let (http, mut client) = (Http::of(cluster.node(0)), cluster.node(0).client());
+    let http = Http::of(cluster.node(0));
+    let mut client = cluster.node(0).client();
     for (body, part) in [
         ("", "key required"),
         (r#"{"key":"","value":"v"}"#, "key required"),

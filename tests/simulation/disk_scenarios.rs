@@ -453,7 +453,8 @@ async fn a_plain_write_waits_for_no_later_write_of_another_key() {
     let setup = Setup::new(3, (3, 2, 2)).with(|config| config.request_timeout_ms = 10_000);
     let cluster = Setup { disks: Some(AppendFsync::Always), ..setup }.start().await;
     cluster.delay(0, &[1, 2], 50);
-    let (mut first, second) = (cluster.connect(0), cluster.connect(0));
+    let mut first = cluster.connect(0);
+    let second = cluster.connect(0);
     first.send(&["SET first v"]);
     cluster.sleep_ms(30).await;
     cluster.set_sync_hangs(0, true);

@@ -183,7 +183,8 @@ async fn a_proposer_that_lacks_its_acks_is_not_read() {
     cluster.delay(third, &[proposer], 200);
     let _second_round = send(&cluster, proposer, COUNT_BOTH).await;
     // One of the two has its copy checked by the other, and not by the proposer.
-    let (at_second, at_third) = (send(&cluster, second, "GET k").await, send(&cluster, third, "GET k").await);
+    let at_second = send(&cluster, second, "GET k").await;
+    let at_third = send(&cluster, third, "GET k").await;
     let first_reply = tokio::select! {
         biased;
         found = reply(at_second) => found,

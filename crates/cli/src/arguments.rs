@@ -210,7 +210,7 @@ pub(crate) struct ServeArguments {
     /// A file with the secret that nodes prove to each other, instead of the file's `secret`
     #[arg(long, value_name = "FILE", env = "RINGKV_SECRET_FILE", value_parser = secret_file)]
     pub(super) secret_file: Option<Secret>,
-    /// That secret itself, unless there is a --secret-file
+    /// The secret that nodes prove to each other, unless there is a --secret-file
     #[arg(long, value_name = "SECRET", env = "RINGKV_SECRET", hide_env_values = true, value_parser = password)]
     pub(super) secret: Option<Secret>,
     /// The settings that outrank those of a file.

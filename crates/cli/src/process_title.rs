@@ -1,7 +1,7 @@
 //! Overwrites the passwords among the arguments, which any account can read in the list of processes.
 //!
-//! Linux shows the memory in which the process got its arguments. The crates for process titles either set only the name
-//! of the thread or need unsafe code, whereas `/proc/self/mem` reaches that memory as a file.
+//! Linux shows the memory in which the process got its arguments. The crates for process titles either set only the
+//! name of the thread or need unsafe code, whereas `/proc/self/mem` reaches that memory as a file.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -17,7 +17,8 @@ const ARG_START_FIELD: usize = 45;
 /// Overwrites the secrets in `arguments`, which are those of this process.
 pub(super) fn hide_secrets(arguments: &[OsString]) -> io::Result<()> {
     let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
-    let (shown, hidden) = (words.join(&0), without_secrets(&words).join(&0));
+    let shown = words.join(&0);
+    let hidden = without_secrets(&words).join(&0);
     if hidden == shown {
         return Ok(());
     }
@@ -35,7 +36,8 @@ pub(super) fn hide_secrets(arguments: &[OsString]) -> io::Result<()> {
 fn without_secrets(words: &[&[u8]]) -> Vec<Vec<u8>> {
     let mut hidden = Vec::new();
     // Whether the next word is a secret, and whether it may be a rule of `--user NAME on >PASSWORD`.
-    let (mut is_secret, mut is_rule) = (false, false);
+    let mut is_secret = false;
+    let mut is_rule = false;
     for &word in words {
         let mut word = word.to_vec();
         if std::mem::take(&mut is_secret) {

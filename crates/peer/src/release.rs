@@ -26,8 +26,8 @@
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).
 //! * Its search indexes neither tell nor are told which writes belong to transactions
 //!   (`command/services/search/logs.rs`).
-//! * It knows neither `RREMOVAL PUBLISHED` and `EXPIRE` nor [`Witness::Unnoticed`](crate::Witness::Unnoticed), so no reply
-//!   waits for the event of a removal (`coordinator/due_events.rs`, `coordinator/cluster/publish/removals.rs`,
+//! * It knows neither `RREMOVAL PUBLISHED` and `EXPIRE` nor [`Witness::Unnoticed`](crate::Witness::Unnoticed), so no
+//!   reply waits for the event of a removal (`coordinator/due_events.rs`, `coordinator/cluster/publish/removals.rs`,
 //!   `node/removals/witness.rs`).
 //!
 //! # What 0.6.0 needs

@@ -239,7 +239,8 @@ fn the_port_reaches_no_key_and_bounds_what_a_client_sends() {
 #[test]
 fn a_failover_needs_a_login_if_the_node_has_a_password_or_a_restricted_default_user() {
     let cluster = Cluster::start(&Layout { sentinels: 1, ..Layout::of(1) });
-    let (mut admin, mut client) = (cluster.node(0).client(), sentinel(&cluster, 0));
+    let mut admin = cluster.node(0).client();
+    let mut client = sentinel(&cluster, 0);
     assert!(ask(&mut client, "SENTINEL FAILOVER mymaster").is_error("NOGOODSLAVE"));
     for rules in ["-flushall", "+@all >sesame"] {
         assert_eq!(ask(&mut admin, &format!("ACL SETUSER default {rules}")), Reply::ok());

@@ -95,7 +95,8 @@ async fn change_members(site: &Site, request: &ChangeRequest, concerned: &[usize
     let excuses = concerned.iter().map(|&node| Excuse::NodeIsDown(node)).chain([Excuse::ChangeOfMembers]);
     let begun: Vec<_> = excuses.map(|excuse| site.excuses.begin(excuse)).collect();
     let asked_at = Instant::now();
-    let (epoch_before, is_accepted) = (site.cluster.state().epoch, AtomicBool::new(false));
+    let epoch_before = site.cluster.state().epoch;
+    let is_accepted = AtomicBool::new(false);
     let attempt = async |node| {
         let outcome = site.cluster.request(node, request).await;
         is_accepted.store(outcome.is_ok(), Ordering::Relaxed);

@@ -1,11 +1,11 @@
 //! Keeps a reply from showing that a key or a hash field is gone before the event of that has left.
 //!
-//! A cache that misses a key stores it again. If `expired` came after that, its subscribers would take the new value for gone.
-//! Reads take many ways, and each hides expired values by itself. So none of them is involved: one replica of each key, if possible
-//! this node, is asked to drop the key if it has expired, and whether an event is still to come.
+//! A cache that misses a key stores it again. If `expired` came after that, its subscribers would take the new value
+//! for gone. Reads take many ways, and each hides expired values by itself. So none of them is involved: one replica of
+//! each key, if possible this node, is asked to drop the key if it has expired, and whether an event is still to come.
 //!
-//! The question travels beside the request, so it adds no round trip. It is repeated after the request only for keys that
-//! have an event to come, or expire soon.
+//! The question travels beside the request, so it adds no round trip. It is repeated after the request only for keys
+//! that have an event to come, or expire soon.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep};
 use super::{ConsistentHashingKvStore, UpdateEngine, field_expiry};
 use crate::node::{Removals, requests_of};
 
-/// For how many `request_timeout`s a reply waits at most. That outlasts a replica that hangs, but not the loss of a quorum.
+/// For how many `request_timeout`s a reply waits at most. That outlasts a replica that hangs, but not the loss of a
+/// quorum.
 const WAIT_TIMEOUTS: u32 = 2;
 /// How long to wait before the replicas are asked again: at first, and at most.
 const POLL_FIRST: Duration = Duration::from_millis(1);
@@ -46,7 +47,8 @@ impl DueEvents {
     pub async fn publish(self, engine: &Arc<UpdateEngine>) {
         let coordinator = &*engine.coordinator;
         let timeout = coordinator.replica.config.request_timeout();
-        let (is_outdated, deadline) = (self.asked_at.elapsed() >= timeout, Instant::now() + timeout * WAIT_TIMEOUTS);
+        let is_outdated = self.asked_at.elapsed() >= timeout;
+        let deadline = Instant::now() + timeout * WAIT_TIMEOUTS;
         let classes = coordinator.node.subscriptions.events.active().unwrap_or_default();
         let answers = self.answers.await.into_iter();
         let mut keys: Vec<_> =

@@ -1,8 +1,8 @@
 //! Frees the memory of expired hash fields.
 //!
-//! Readers already hide such fields, so this is urgent only for their event (`due_events.rs`). Every replica's sweep finds the
-//! hash, and the first that is eligible sends RHEXPIRE, an ordinary update. A failed one is not repeated: the next sweep
-//! finds the hash again.
+//! Readers already hide such fields, so this is urgent only for their event (`due_events.rs`). Every replica's sweep
+//! finds the hash, and the first that is eligible sends RHEXPIRE, an ordinary update. A failed one is not repeated: the
+//! next sweep finds the hash again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -54,7 +54,8 @@ pub fn run(engine: Arc<UpdateEngine>) -> BoxedFuture<'static> {
     })
 }
 
-/// Removes the expired fields of these hashes without waiting for the sweep, as far as that is possible until `deadline`.
+/// Removes the expired fields of these hashes without waiting for the sweep, as far as that is possible until
+/// `deadline`.
 pub(super) async fn remove_now(engine: &Arc<UpdateEngine>, mut keys: Vec<Bytes>, deadline: Instant) {
     while !keys.is_empty() && Instant::now() < deadline {
         let batch = keys.split_off(keys.len().saturating_sub(BATCH_KEYS_MAX));

@@ -4,12 +4,13 @@
 //! clients add up the keys and subscribers of all masters, and plain clients ask one node for all of them.
 //!
 //! * The default view suits both. It shows one shard, whose replicas tell a client where to go when the master dies.
-//! * In the view `cluster`, the master of a slot is the first node of its preference list that this node can reach. That
-//!   saves a hop between nodes, and each node counts only its share (`client/share.rs`).
+//! * In the view `cluster`, the master of a slot is the first node of its preference list that this node can reach.
+//!   That saves a hop between nodes, and each node counts only its share (`client/share.rs`).
 //!
 //! When a master dies, clients that refresh their slot map get the next one, without a failover. Nodes that this node
-//! cannot reach are listed where Redis lists failed nodes too (NODES, SHARDS), and are left out where it does not (SLOTS).
-//! A node that is slow to reply is marked `fail?`, as in Redis, and keeps its place, because it may recover in a moment.
+//! cannot reach are listed where Redis lists failed nodes too (NODES, SHARDS), and are left out where it does not
+//! (SLOTS). A node that is slow to reply is marked `fail?`, as in Redis, and keeps its place, because it may recover in
+//! a moment.
 //!
 //! A node's id is 40 hexadecimal digits derived from its name, so all nodes show the same ids.
 
@@ -89,7 +90,8 @@ pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comman
     }))
 }
 
-/// Whether this node tells a client with this `view` of the keys of a slot. The master of the only shard has to, for any slot.
+/// Whether this node tells a client with this `view` of the keys of a slot. The master of the only shard has to, for
+/// any slot.
 fn lists_slot(server: &Server, view: ClientView, slot: Slot) -> bool {
     view != ClientView::Cluster || server.coordinator.is_replica(slot)
 }
@@ -210,8 +212,8 @@ fn view(context: &Context<'_>) -> Result<ClusterView, CommandError> {
     Ok(view.in_epoch(topology.epoch).with_only_master(only_master))
 }
 
-/// The master of the default view's only shard. It is the one that the Sentinel ports name, if there are any and this node
-/// reaches it. Otherwise it is the first member that is in sync, or at least up.
+/// The master of the default view's only shard. It is the one that the Sentinel ports name, if there are any and this
+/// node reaches it. Otherwise it is the first member that is in sync, or at least up.
 pub(crate) fn only_master(server: &Server, topology: &Topology) -> NodeNumber {
     let named = server.sentinel.get().and_then(Weak::upgrade).and_then(|monitor| monitor.master());
     let rank = |&node: &NodeNumber| {

@@ -370,7 +370,7 @@ impl SlotTable {
         step
     }
 
-    /// The same for one key. Returns whether it had a value that has expired.
+    /// Frees the value of one key if it has expired, and returns whether it had such a value.
     pub(crate) fn expire_key(&mut self, key: HashedKey<'_>, context: &SlotContext<'_>) -> bool {
         let has_expired = |record: &&mut StoredRecord| !record.is_tombstone() && !record.is_live(context.now);
         let Some(record) = self.records.find_mut(key).filter(has_expired) else { return false };

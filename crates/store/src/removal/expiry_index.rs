@@ -145,8 +145,8 @@ impl LocalKvStore {
         None
     }
 
-    /// Frees the value of a key ahead of the sweep, if it has expired. If the key keeps a value, returns when that or its
-    /// first field expires, which for a field may have passed.
+    /// Frees the value of a key ahead of the sweep, if it has expired. If the key keeps a value, returns when that or
+    /// its first field expires, which for a field may have passed.
     pub fn expire_key(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<UnixMs> {
         let key = self.hashed(key);
         self.change(slot, now, |table, context| {

@@ -63,8 +63,9 @@ impl Proposer<'_> {
     pub(super) async fn finish_proposals(self) {
         let membership = &self.node.membership;
         let open_proposal = |view: &View| {
-            let proposal = view.acceptor.accepted().filter(|_| view.offered.is_none())?;
-            Some((Arc::clone(&view.state), proposal.clone()))
+            let proposal = view.acceptor.accepted()?;
+            let is_decided = view.offered.is_some();
+            (!is_decided).then(|| (Arc::clone(&view.state), proposal.clone()))
         };
         while !is_on(Mutation::AcceptedChangeLiesDormant) {
             let (state, proposal) = membership.wait_for(open_proposal).await;

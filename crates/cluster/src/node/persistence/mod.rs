@@ -138,7 +138,7 @@ impl Persistence {
         self.hold_replies_up_to(self.last_change(), began)
     }
 
-    /// What replies have to wait for, if anything, that rest on no change after the one with the number `last_shown`.
+    /// What replies have to wait for, if anything. They rest on no change after the one with the number `last_shown`.
     #[inline]
     pub fn hold_replies_up_to(&self, last_shown: u64, began: Instant) -> Option<ReplyHold> {
         let hold = self.hold_for(self.disk.as_ref()?, last_shown, began);

@@ -99,7 +99,8 @@ pub(crate) fn set_user(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         return Ok(replication::publish(context.server, generation, b"+OK\r\n".to_vec()));
     }
     let added = rules.iter().rev().find_map(|rule| Secret::parse(str::from_utf8(rule.strip_prefix(b">")?).ok()?).ok());
-    let (stored, retired) = (replication::until_stored(context.server, generation), retire(context.server, added));
+    let stored = replication::until_stored(context.server, generation);
+    let retired = retire(context.server, added);
     Ok(Flow::task(async move {
         let error = stored.await.or(retired.await);
         error.map_or_else(|| "+OK\r\n".into(), |error| reply::encoded_error(&error))

@@ -1,8 +1,8 @@
 //! Replaces the secret of the nodes when it is a password that the user `default` has just lost.
 //!
-//! A cluster without a secret of its own uses its password. A password is mostly replaced because it has leaked, and as the
-//! secret it would still admit a node, which gets all keys. The next secret is the new password, so that a node can again start
-//! with nothing else. If only the hash of that is known, the next secret is random.
+//! A cluster without a secret of its own uses its password. A password is mostly replaced because it has leaked, and as
+//! the secret it would still admit a node, which gets all keys. The next secret is the new password, so that a node can
+//! again start with nothing else. If only the hash of that is known, the next secret is random.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ pub(super) fn is_secret_a_password(server: &Server) -> bool {
         .is_some_and(|secret| server.users().default_account().user.has_password(secret))
 }
 
-/// To be called after a change of `default`, before which [`is_secret_a_password`] held. `new` is a password that it has added.
-/// The future replaces the secret if that is due, and ends with the error for the client, if there is one.
+/// To be called after a change of `default`, before which [`is_secret_a_password`] held. `new` is a password that it
+/// has added. The future replaces the secret if that is due, and ends with the error for the client, if there is one.
 pub(super) fn retire(server: &Server, new: Option<Secret>) -> impl Future<Output = Option<String>> + use<> {
     let user = &server.users().default_account().user;
     // Nodes that restart with another password replace the secret by themselves.
@@ -64,7 +64,8 @@ async fn replace_secret(coordinator: &ConsistentHashingKvStore, password: Option
         );
         Secret::new(String::from_utf8_lossy(&hex(&bytes)).into_owned())
     };
-    let (node, request) = (&coordinator.node, ChangeRequest::Set(vec![Setting::Secret(secret)]));
+    let node = &coordinator.node;
+    let request = ChangeRequest::Set(vec![Setting::Secret(secret)]);
     let proposer = Proposer { node, peers: &*coordinator.peers };
     let agreed = proposer.request(&request, ChangeOptions::default(), None).await?;
     let wanted = agreed.next_settings().secret_epoch;

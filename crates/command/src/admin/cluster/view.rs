@@ -173,7 +173,8 @@ impl ClusterView {
         is_master.then(|| self.replicas().map(|replica| self.line(replica)).collect())
     }
 
-    /// A line of CLUSTER NODES without its slots. Nodes use the clients' port, so that is the bus port behind the `@`, too.
+    /// A line of CLUSTER NODES without its slots. Nodes use the clients' port, so that is the bus port behind the `@`,
+    /// too.
     fn line(&self, member: &Member) -> String {
         let Member { id, host, port, health, ping_sent, pong_received, .. } = member;
         let myself = if member.number == self.me { "myself," } else { "" };
@@ -368,7 +369,8 @@ mod tests {
     #[test]
     fn no_master_is_named_as_a_replica_too() {
         let view = view([MemberHealth::Online; 3]);
-        let (mut slots, mut shards) = (Vec::new(), Vec::new());
+        let mut slots = Vec::new();
+        let mut shards = Vec::new();
         view.slots(&mut slots, Protocol::Resp2);
         view.shards(&mut shards, Protocol::Resp2);
         assert_eq!(String::from_utf8(slots).unwrap().matches("\r\nh").count(), view.master_ranges().len());

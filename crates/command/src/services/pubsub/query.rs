@@ -1,7 +1,7 @@
 //! PUBSUB: the subscriptions of all nodes, or in the client view `cluster` those of this one, as in Redis Cluster.
 //!
-//! Some cluster clients add up the replies of the master and of its replicas, as socket.io's adapter does with ioredis. In the
-//! default view the master has counted all subscribers, so a replica shows such a client none.
+//! Some cluster clients add up the replies of the master and of its replicas, as socket.io's adapter does with ioredis.
+//! In the default view the master has counted all subscribers, so a replica shows such a client none.
 
 use std::collections::{BTreeMap, BTreeSet};
 

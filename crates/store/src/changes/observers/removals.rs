@@ -4,7 +4,8 @@
 //! builds on it, or when enough replicas confirm it (`coordinator/cluster/publish/removals.rs`). To answer such questions, every
 //! replica remembers its removals for some seconds.
 //!
-//! A removal is *open* until some node has published its event, or it is known to have none. Replies about its key wait for that.
+//! A removal is *open* until some node has published its event, or it is known to have none. Replies about its key wait
+//! for that.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hasher;
@@ -139,7 +140,8 @@ impl Observers {
         if version == Version::default() {
             return true;
         }
-        let (mut removals, id) = (self.removals.lock(), id_of(key, version));
+        let mut removals = self.removals.lock();
+        let id = id_of(key, version);
         if let Some(removal) = removals.find(id) {
             return !std::mem::replace(&mut removal.is_published, true);
         }
@@ -159,7 +161,8 @@ impl Observers {
 
     /// Whether the key has an open removal. If so, it counts as awaited.
     pub fn await_removal(&self, key: &[u8]) -> bool {
-        let (mut removals, hash) = (self.removals.lock(), hash_of(key));
+        let mut removals = self.removals.lock();
+        let hash = hash_of(key);
         let is_open = removals.open.range((hash, Version::default())..).next().is_some_and(|open| open.0 == hash);
         if is_open {
             removals.awaited.insert(Bytes::copy_from_slice(key));

@@ -1,11 +1,11 @@
 //! Publishes the events of expired and evicted keys.
 //!
-//! Every replica drops such a key, and it is the *turn* of the first that is in sync to tell of it. But its copy may be behind,
-//! as after it has hung, so it first asks the other replicas (`node/removals/witness.rs`).
+//! Every replica drops such a key, and it is the *turn* of the first that is in sync to tell of it. But its copy may be
+//! behind, as after it has hung, so it first asks the other replicas (`node/removals/witness.rs`).
 //!
-//! The other replicas keep the removal open until they are told that its event has left. If that takes long, or a reply waits
-//! for it, they ask too. The turn passes over replicas that have failed or never had the value. So an event outlives its
-//! publisher, and comes twice if that fails between the event and the notice.
+//! The other replicas keep the removal open until they are told that its event has left. If that takes long, or a reply
+//! waits for it, they ask too. The turn passes over replicas that have failed or never had the value. So an event
+//! outlives its publisher, and comes twice if that fails between the event and the notice.
 
 use std::time::Duration;
 
@@ -82,8 +82,8 @@ impl Votes {
         }
     }
 
-    /// What the node `me` does, given the `eligible` replicas in their order. A single replica with a newer write outweighs
-    /// the others, since reads will find that write.
+    /// What the node `me` does, given the `eligible` replicas in their order. A single replica with a newer write
+    /// outweighs the others, since reads will find that write.
     fn verdict(&self, needed: u16, me: NodeNumber, mut eligible: impl Iterator<Item = NodeNumber>) -> Verdict {
         match eligible.find(|node| *node == me || !self.passing.contains(node)) {
             _ if self.is_published || self.replaced > 0 => Verdict::Discard,
@@ -133,7 +133,8 @@ impl ConsistentHashingKvStore {
 
     async fn publish_doubtful_removals(&self) {
         let (observers, config) = (self.replica.store.observers(), &self.replica.config);
-        let (mut waiting, mut review_at) = (Vec::<Doubtful>::new(), Instant::now());
+        let mut waiting = Vec::<Doubtful>::new();
+        let mut review_at = Instant::now();
         loop {
             match waiting.is_empty() {
                 true => observers.has_doubtful.notified().await,
@@ -171,8 +172,8 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    /// Whether this node may publish a removal in place of an earlier replica. One that it has noticed only after an absence
-    /// has had its event, and the others may have forgotten that.
+    /// Whether this node may publish a removal in place of an earlier replica. One that it has noticed only after an
+    /// absence has had its event, and the others may have forgotten that.
     fn may_get_turn(&self, Doubtful { key, version, .. }: &Doubtful) -> bool {
         let replica = &self.replica;
         let memory_ms = replica.config.request_timeout_ms * u64::from(MEMORY_TIMEOUTS);
@@ -190,7 +191,8 @@ impl ConsistentHashingKvStore {
         for reply in witnesses.ask_replicas(&keys, RemovalRequest::Witness).await {
             votes[reply.position].add(reply.node, Witness::of(reply.letter), removals[reply.position].event);
         }
-        let (mut published, mut undecided) = (Vec::new(), Vec::new());
+        let mut published = Vec::new();
+        let mut undecided = Vec::new();
         for (removal, votes) in removals.into_iter().zip(votes) {
             let slot = Slot::of_key(&removal.key);
             let replicas = self.replica.topology.replicas(slot);
@@ -211,7 +213,8 @@ impl ConsistentHashingKvStore {
         undecided
     }
 
-    /// Tells the other replicas that the events of these removals are published. The notices follow the events on their links.
+    /// Tells the other replicas that the events of these removals are published. The notices follow the events on their
+    /// links.
     fn tell_replicas(&self, published: &[(Bytes, Version)]) {
         if published.is_empty() || !self.replica.all_have(Release::V0_7) {
             return;
