@@ -333,27 +333,14 @@ impl Session {
 
     /// Runs the work that the commands have queued. Raises `last_shown` to the number of the last change at this node
     /// that their replies may rest on.
-    #[inline]
     async fn run_work(&mut self, start: Start, phases: &mut PhaseTimer, last_shown: &mut u64) -> PlanEnd {
         self.client.progress.begin_request(phases.began, self.batch.awaited());
         let plan = self.batch.take_plan(&self.server, &self.state, start.now);
         let awaits_sync = self.server.node.persistence.syncs_always();
         let written_key = if awaits_sync { plan.written_key().cloned() } else { None };
-        let end = self.run_plan(plan, start, phases).await;
-        // To wait for what other clients have changed meanwhile would cost a second sync.
-        let persistence = &self.server.node.persistence;
-        *last_shown = match written_key {
-            _ if end == PlanEnd::Durable => *last_shown,
-            Some(key) => persistence.last_change_of(&key).max(*last_shown),
-            None => persistence.last_change(),
-        };
-        end
-    }
-
-    /// Runs the plan, and completes the replies of the batch.
-    async fn run_plan(&mut self, plan: Plan, start: Start, phases: &mut PhaseTimer) -> PlanEnd {
         let Self { server, state, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
+        let mut end = PlanEnd::Complete;
         match plan {
             Plan::StrictRead(read, quorum) => {
                 let reads = std::slice::from_ref(&read);
@@ -379,9 +366,17 @@ impl Session {
             Plan::LongCommand => {
                 phases.measure(Box::pin(batch.unfinished.long_command.run(Arc::clone(coordinator))).as_mut()).await;
             }
-            Plan::Stages(stages) => return phases.measure(pin!(self.run_stages(stages, start))).await,
+            Plan::Stages(stages) => end = phases.measure(pin!(self.run_stages(stages, start))).await,
         }
-        PlanEnd::Complete
+
+        // To wait for what other clients have changed meanwhile would cost a second sync.
+        let persistence = &self.server.node.persistence;
+        *last_shown = match written_key {
+            _ if end == PlanEnd::Durable => *last_shown,
+            Some(key) => persistence.last_change_of(&key).max(*last_shown),
+            None => persistence.last_change(),
+        };
+        end
     }
 
     /// Runs the stages of a batch, and then its joined commands.

@@ -93,7 +93,7 @@ fn write_draft(context: &mut Context<'_>, positions: &[usize], kind: ReplyKind) 
         }
         ReplyKind::Existing => reply::count(out, records.count()),
         ReplyKind::Query => {
-            let args: SmallVec<[&[u8]; 8]> = collect_short(request.args());
+            let args: SmallVec<[&[u8]; 8]> = request.args().collect();
             let keys: SmallVec<[&[u8]; 4]> = collect_short(positions.iter().map(|&position| args[position]));
             let current: SmallVec<[_; 2]> = copies.iter().map(current_value).collect();
             let mut query = UpdateContext::new(&args, &keys, &current, now, protocol, out);
