@@ -115,6 +115,7 @@ fn a_password_that_a_command_has_removed_admits_no_node() {
         nodes.cluster.spawn(2);
         wait_until("it is refused", || nodes.cluster.node(2).log().contains("secret differs"));
         assert!(nodes.ask(0, &["INFO", "ring"]).text().contains("peers_up:1"));
+        assert!(!nodes.file(2).exists(), "the refused password would stay in force after the restart");
         if commands.len() == 1 {
             nodes.restart(2, "second");
             nodes.assert_whole();

@@ -98,7 +98,9 @@ impl PasswordChange {
                 tracing::info!("all members have the new secret, so the former password is refused from now on");
             }
             let due = self.secret_to_keep(&state, password.as_ref());
-            if due != kept {
+            // A secret that no peer has shown may be a mistake. It would stay in force after that has been corrected.
+            let is_unproven = kept.is_none() && self.agreeing.lock().is_empty();
+            if due != kept && !is_unproven {
                 if let Err(error) = write(directory.clone(), due.clone()).await {
                     tracing::error!(%error, "cannot save the secret in the node's directory; trying again");
                     sleep(SAVE_RETRY).await;
