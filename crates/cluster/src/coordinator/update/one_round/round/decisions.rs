@@ -142,7 +142,8 @@ impl Round {
     }
 
     /// Publishes the messages of a group that has taken effect, and answers its updates.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call for each group would make a lone update dearer")]
     pub(super) fn answer(&mut self, step: Step<'_>, place: usize, is_durable: bool) {
         let engine = step.engine;
         let group = &mut self.groups[place];
