@@ -11,7 +11,9 @@ use ringkv_base::time::WallClock;
 use ringkv_base::topology::TopologyFile;
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::task;
-use ringkv_cluster::coordinator::{Executor, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger};
+use ringkv_cluster::coordinator::{
+    Executor, Numbering, confirm_slots, run_eviction, run_field_expiry, run_throttle, trim_ledger,
+};
 use ringkv_cluster::disk::Writer;
 use ringkv_cluster::node::history::cluster_id;
 use ringkv_cluster::node::repair::LeftIntents;
@@ -142,6 +144,8 @@ impl Instance {
         self.spawn_background(self.left_intents().drop_ended());
         peers().start(&self.tasks, &self.stop_tasks);
         self.spawn_background(start_notifications(&self.server));
+        let publisher = Arc::clone(&self.server.coordinator);
+        self.spawn_background(async move { Numbering(&publisher).run().await });
         self.spawn_background(replicate_functions(server()));
         self.spawn_background(replicate_users(server()));
         self.spawn_background(replicate_settings(server()));

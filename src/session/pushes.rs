@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::pubsub::{Meter, OutputLimitExceeded};
+use ringkv_base::pubsub::{FeedClosed, Meter};
 use ringkv_command::Purpose;
 use ringkv_command::{KillToken, Server, Statistics, Subscriber};
 use tokio::time::Instant;
@@ -133,7 +133,7 @@ async fn wait_for_disk(server: &Server) -> io::Result<()> {
     }
 }
 
-/// The error that ends the session of a client that has exceeded its limit, and is logged.
-fn closed(exceeded: OutputLimitExceeded) -> io::Error {
-    io::Error::new(ErrorKind::QuotaExceeded, exceeded)
+/// The error that ends the session of a client that gets no more messages, and is logged.
+fn closed(reason: FeedClosed) -> io::Error {
+    io::Error::new(ErrorKind::QuotaExceeded, reason)
 }

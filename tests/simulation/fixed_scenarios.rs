@@ -20,8 +20,8 @@ use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
     disk_scenarios, exclusion_scenarios, intact_log_scenarios, large_transaction_scenarios, ledger_scenarios,
     member_scenarios, quorum_scenarios, recorded_delta_scenarios, reference_scenarios, round_scenarios,
-    settling_scenarios, shared_key_scenarios, strict_scenarios, tombstone_scenarios, unsynced_transactions,
-    update_scenarios, waits,
+    settling_scenarios, shared_key_scenarios, strict_scenarios, subscriber_scenarios, tombstone_scenarios,
+    unsynced_transactions, update_scenarios, waits,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -31,6 +31,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         round_scenarios::scenario_of,
         settling_scenarios::scenario_of,
         strict_scenarios::scenario_of,
+        subscriber_scenarios::scenario_of,
         quorum_scenarios::scenario_of,
         update_scenarios::scenario_of,
         member_scenarios::scenario_of,

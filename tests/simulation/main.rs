@@ -62,6 +62,7 @@ mod shared_keys;
 mod simulation;
 mod starvation_scenarios;
 mod strict_scenarios;
+mod subscriber_scenarios;
 #[path = "../support/mod.rs"]
 mod support;
 mod theme;

@@ -78,6 +78,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::DamagedCopiesAreMerged
         | Mutation::StepOfTransactionIsNotSynced
         | Mutation::KeyLeavesUnsyncedTransaction
+        | Mutation::RepeatedMessageIsDelivered
+        | Mutation::GapIsPassedOver
+        | Mutation::LastNumberIsNotSent
+        | Mutation::CutOffNodeKeepsSubscribers
         | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],

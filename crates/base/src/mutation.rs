@@ -335,6 +335,14 @@ mutations! {
     MessagesDieWithProposer,
     /// A node delivers messages that are published again.
     MessagesAreDeliveredTwice,
+    /// A node delivers a message that its link has sent again after a reset.
+    RepeatedMessageIsDelivered,
+    /// A node goes on delivering messages although some before them are missing.
+    GapIsPassedOver,
+    /// A node does not tell its peers the number of its last message, so they notice a loss only with the next one.
+    LastNumberIsNotSent,
+    /// A node that is cut off keeps its subscribers and tracking clients.
+    CutOffNodeKeepsSubscribers,
     /// A transaction is answered before its messages have arrived.
     ReplyOvertakesMessages,
     /// A replica calls a write stale although an update to which it has made a promise may have built on it.

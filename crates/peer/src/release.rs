@@ -21,6 +21,7 @@
 //! * It looks at each key of a check once, so several keys take a second check (`coordinator/reads/strict.rs`).
 //! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
 //!   (`coordinator/batch/counted_reads.rs`).
+//! * It knows no numbers of messages, so none has one while it is left (`coordinator/cluster/publish/numbering.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).
@@ -37,6 +38,7 @@
 //! It also sends some forms that this release reads, but never makes:
 //!
 //! * `RSUMS` without `KEYED`, for the flush markers of the reply (`peer/messages/request.rs`).
+//! * `RRELAY` with a message for subscribers (`peer/messages/server/mod.rs`).
 //! * Ids of captures that begin with `untagged-` (`command/services/capture/naming.rs`).
 //! * `RHOLD`, `RPLACE`, `RTAKE` and `RSETTLE`, the steps of a RENAME (`command/data/key/rename/previous_release.rs`).
 //! * [`Reason::TooLarge`](crate::Reason::TooLarge) in the result of an update (`peer/messages/update_result.rs`).

@@ -25,10 +25,19 @@ const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 /// How often the soft limit is checked while a client takes nothing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The client has left too much unread. Its connection has to be closed.
+/// Why a client gets no more messages, so that its connection has to be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("it did not take its messages in time")]
-pub struct OutputLimitExceeded;
+pub enum FeedClosed {
+    /// It has left too much unread.
+    #[error("it did not take its messages in time")]
+    OutputLimit,
+    /// Its node has missed messages of another one.
+    #[error("this node has missed messages that it may have subscribed to")]
+    Gap,
+    /// Its node is cut off from the others.
+    #[error("this node is cut off, and would miss its messages and invalidations")]
+    CutOff,
+}
 
 /// What is still to be sent to one subscriber.
 #[derive(Debug)]
@@ -58,7 +67,8 @@ struct FeedState {
     limit: OutputLimit,
     /// Since when the unsent bytes have been above the soft limit.
     over_soft_limit_since: Option<Instant>,
-    is_closed: bool,
+    /// Set once the client gets nothing more.
+    closed: Option<FeedClosed>,
 }
 
 /// Until it is dropped, the client is sent no later message or reply, because these must not overtake an invalidation.
@@ -88,7 +98,7 @@ impl MessageFeed {
             meter,
             limit,
             over_soft_limit_since: None,
-            is_closed: false,
+            closed: None,
         };
         Self { client, state: Mutex::new(state), changed: Notify::new() }
     }
@@ -129,7 +139,7 @@ impl MessageFeed {
 
     fn push_shared(&self, encoded: impl FnOnce(Protocol, &dyn Meter) -> Bytes) -> bool {
         let mut state = self.state.lock();
-        if state.is_closed {
+        if state.closed.is_some() {
             return false;
         }
         let encoded = encoded(state.protocol, &*state.meter);
@@ -153,7 +163,7 @@ impl MessageFeed {
     /// Queues an invalidation, before the messages that are held back.
     pub(super) fn push_invalidation(&self, encoded: Bytes) {
         let state = &mut *self.state.lock();
-        if !state.is_closed {
+        if state.closed.is_none() {
             let queued = state.queued + encoded.len();
             state.queue.insert(state.ready(), state.meter.share(encoded));
             state.set_queued(queued);
@@ -173,13 +183,13 @@ impl MessageFeed {
     /// Waits for messages and takes the first ones. `limit` applies from now on.
     ///
     /// # Errors
-    /// [`OutputLimitExceeded`] if the client has to be closed.
-    pub async fn next_output(&self, limit: impl Fn() -> OutputLimit) -> Result<Bytes, OutputLimitExceeded> {
+    /// Why the client has to be closed.
+    pub async fn next_output(&self, limit: impl Fn() -> OutputLimit) -> Result<Bytes, FeedClosed> {
         loop {
             {
                 let mut state = self.state.lock();
-                if state.is_closed {
-                    return Err(OutputLimitExceeded);
+                if let Some(reason) = state.closed {
+                    return Err(reason);
                 }
                 state.limit = limit();
                 if let Some(output) = state.take_output() {
@@ -224,18 +234,20 @@ impl MessageFeed {
     }
 
     /// Drops the messages of a client that is being closed, and takes no more.
-    pub fn close(&self) {
-        self.state.lock().close();
+    pub fn close(&self, reason: FeedClosed) {
+        self.state.lock().close(reason);
+        self.changed.notify_one();
     }
 
     /// Waits until the client has to be closed, for a session that sends and does not get on.
-    pub async fn limit_exceeded(&self, limit: impl Fn() -> OutputLimit) -> OutputLimitExceeded {
+    pub async fn limit_exceeded(&self, limit: impl Fn() -> OutputLimit) -> FeedClosed {
         loop {
             sleep(CHECK_INTERVAL).await;
             let mut state = self.state.lock();
             state.limit = limit();
-            if !state.check_limit() {
-                return OutputLimitExceeded;
+            state.check_limit();
+            if let Some(reason) = state.closed {
+                return reason;
             }
         }
     }
@@ -248,8 +260,8 @@ impl FeedState {
         self.meter.set_queued(self.queue.len(), bytes);
     }
 
-    fn close(&mut self) {
-        self.is_closed = true;
+    fn close(&mut self, reason: FeedClosed) {
+        self.closed.get_or_insert(reason);
         self.queue = VecDeque::new();
         self.set_queued(0);
     }
@@ -305,9 +317,9 @@ impl FeedState {
             false
         };
         if reaches(hard_bytes) || is_overdue {
-            self.close();
+            self.close(FeedClosed::OutputLimit);
         }
-        !self.is_closed
+        self.closed.is_none()
     }
 }
 
@@ -379,7 +391,7 @@ mod tests {
         assert!(!feed.push_with(|_| bytes(1)));
         let left = |state: &FeedState| (state.queued + state.sending, state.queue.capacity());
         assert_eq!(left(&feed.state.lock()), (50, 0));
-        assert_eq!(feed.next_output(|| limit).await, Err(OutputLimitExceeded));
+        assert_eq!(feed.next_output(|| limit).await, Err(FeedClosed::OutputLimit));
     }
 
     #[tokio::test(start_paused = true)]
@@ -393,7 +405,7 @@ mod tests {
         let began = Instant::now();
         feed.begin_sending(10);
         assert!(feed.push_with(|_| bytes(1)), "it starts anew");
-        assert_eq!(feed.limit_exceeded(|| limit).await, OutputLimitExceeded);
+        assert_eq!(feed.limit_exceeded(|| limit).await, FeedClosed::OutputLimit);
         assert_eq!(began.elapsed().as_secs(), 6);
     }
 }

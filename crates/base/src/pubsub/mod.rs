@@ -22,12 +22,13 @@ mod invalidation;
 mod key_use;
 mod message;
 mod meter;
+mod numbers;
 mod peer_counts;
 mod query;
 mod tracking;
 mod watchers;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -37,18 +38,20 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::util::glob::{Case, Glob, matches};
 use crate::util::vec_map::VecMap;
 
 pub(crate) use events::EventSetting;
 pub use events::KeyEvent;
-pub use feed::{MessageFeed, OutputLimitExceeded};
+pub use feed::{FeedClosed, MessageFeed};
 pub use inbox::Inbox;
 pub use invalidation::Redirect;
 pub use key_use::KeyState;
 pub use message::{Message, OwnedMessage};
 pub use meter::Meter;
+pub use numbers::{Lane, MessageNumber};
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
 pub use tracking::{Tracker, Tracking};
 pub use watchers::{Changed, Watchers};
@@ -63,6 +66,7 @@ pub use key_use::{Accesses, KeyUse};
 pub use watchers::PendingChanges;
 
 use message::EncodedMessage;
+use numbers::{Arrival, ReceivedNumbers};
 
 /// For how long a node without subscribers promises to stay so. The first one waits that long at most.
 pub const IDLE_PROMISE: Duration = Duration::from_millis(20);
@@ -109,6 +113,9 @@ struct Registry {
     shard_channels: Subscribers,
     /// Until when this node has promised to have no subscribers.
     idle_until: Option<Instant>,
+    /// How far the messages of each peer have arrived. They share the lock of the subscribers, so that a message and
+    /// its repetition on a new connection are not both delivered.
+    received: ReceivedNumbers,
 }
 
 impl Subscriptions {
@@ -150,18 +157,40 @@ impl Subscriptions {
     /// What [`Self::deliver`] would return now.
     #[must_use]
     pub fn receiver_count(&self, message: Message<'_>) -> usize {
-        self.registry.lock().receivers(message).map(|(_, feeds)| feeds.len()).sum()
+        self.registry.lock().receiver_count(message)
     }
 
-    /// Delivers a message that another node has sent. `None`: there are no subscribers at all, and there will be none
-    /// for [`IDLE_PROMISE`].
-    pub fn deliver_from_peer(&self, message: Message<'_>) -> Option<u64> {
+    /// Delivers a message that another node has sent, unless its `number` has arrived before. `None`: there are no
+    /// subscribers at all, and there will be none for [`IDLE_PROMISE`].
+    pub fn deliver_from_peer(&self, message: Message<'_>, number: Option<MessageNumber>) -> Option<u64> {
         let mut registry = self.registry.lock();
+        let arrival = number.map_or(Arrival::InOrder, |number| registry.note_arrival(number));
         if registry.count() == 0 {
             registry.idle_until = Some(Instant::now() + IDLE_PROMISE);
             return None;
         }
-        Some(registry.deliver(message))
+        Some(match arrival {
+            Arrival::Repeated => registry.receiver_count(message) as u64,
+            Arrival::InOrder | Arrival::AfterGap => registry.deliver(message),
+        })
+    }
+
+    /// Notes the number of messages that the caller delivers itself, and closes all subscribers if it follows a gap.
+    pub fn note_arrival(&self, number: MessageNumber) {
+        self.registry.lock().note_arrival(number);
+    }
+
+    /// Closes all subscribers unless the messages up to the one with the number `last` have arrived.
+    pub fn check_last_number(&self, last: MessageNumber) {
+        let mut registry = self.registry.lock();
+        if registry.received.note(last) != Arrival::Repeated {
+            registry.close_all(FeedClosed::Gap);
+        }
+    }
+
+    /// Has all subscribers closed. That is the only way in which Redis tells a client that it misses messages.
+    pub fn close_all(&self, reason: FeedClosed) {
+        self.registry.lock().close_all(reason);
     }
 
     /// The numbers of subscribers of these names.
@@ -229,6 +258,30 @@ impl Registry {
             SubscriptionKind::Pattern => &mut self.patterns,
             SubscriptionKind::ShardChannel => &mut self.shard_channels,
         }
+    }
+
+    #[inline]
+    fn note_arrival(&mut self, number: MessageNumber) -> Arrival {
+        let arrival = self.received.note(number);
+        if arrival == Arrival::AfterGap && !is_on(Mutation::GapIsPassedOver) {
+            self.close_all(FeedClosed::Gap);
+        }
+        arrival
+    }
+
+    /// The node does not know the channels of the messages that it misses, so no subscriber is spared.
+    #[cold]
+    fn close_all(&self, reason: FeedClosed) {
+        let all = SubscriptionKind::ALL.into_iter().flat_map(|kind| self.subscribers(kind).values().flatten());
+        // The order of a hash table would keep a simulation from being repeated.
+        let by_client: BTreeMap<u64, _> = all.map(|feed| (feed.client, feed)).collect();
+        for feed in by_client.values() {
+            feed.close(reason);
+        }
+    }
+
+    fn receiver_count(&self, message: Message<'_>) -> usize {
+        self.receivers(message).map(|(_, feeds)| feeds.len()).sum()
     }
 
     fn deliver(&self, message: Message<'_>) -> u64 {
@@ -327,11 +380,11 @@ mod tests {
     async fn the_first_subscriber_waits_until_no_publisher_spares_the_node() {
         let subscriptions = Subscriptions::default();
         let feed = feed(1, Protocol::Resp2);
-        assert_eq!(subscriptions.deliver_from_peer(message("c", false)), None);
+        assert_eq!(subscriptions.deliver_from_peer(message("c", false), None), None);
         let promised_until = Instant::now() + IDLE_PROMISE;
         tokio::time::advance(IDLE_PROMISE / 2).await;
         assert_eq!(subscriptions.subscribe(Channel, name("a"), &feed), Some(promised_until));
-        assert_eq!(subscriptions.deliver_from_peer(message("c", false)), Some(0), "no further promise");
+        assert_eq!(subscriptions.deliver_from_peer(message("c", false), None), Some(0), "no further promise");
         assert_eq!(subscriptions.subscribe(Channel, name("b"), &feed), Some(promised_until));
         tokio::time::advance(IDLE_PROMISE / 2).await;
         assert_eq!(subscriptions.subscribe(Channel, name("c"), &feed), None);

@@ -18,11 +18,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::MessageFeed;
 use super::delayed::{DelayedChanges, StoredChange};
 use super::history::{History, Moment};
 use super::invalidation::{Redirect, invalidation};
 use super::key_use::{Accesses, KeyState, KeyUse};
+use super::{FeedClosed, MessageFeed};
 use crate::codec::Protocol;
 use crate::database::{Database, name_of};
 use crate::memory::cache::CacheMemory;
@@ -284,6 +284,11 @@ impl Tracking {
         table.bytes = 0;
         table.memory.count(0);
         table.trackers.keys().for_each(|&client| table.send(client, None));
+    }
+
+    /// Has all tracking clients closed, which makes them drop their caches.
+    pub fn close_all(&self, reason: FeedClosed) {
+        self.0.lock().trackers.values().for_each(|tracker| tracker.feed.close(reason));
     }
 
     /// Tells a client that an invalidation has not reached this `receiver`, if it still redirects to it.

@@ -40,6 +40,7 @@ use crate::replica::{HintStatus, Patience, Replica, Silence};
 
 use cluster::idle_nodes::IdleNodes;
 use cluster::relayed_questions::RelayedQuestions;
+use cluster::sent_numbers::SentNumbers;
 use ledger::delivered::Delivered;
 use ledger::peer_floors::PeerFloors;
 use operation::Completion;
@@ -56,6 +57,7 @@ pub(crate) use batch::PendingBatch;
 pub use claims::serve as serve_claim;
 pub use cluster::all_nodes::{AllNodes, NoAnswer};
 pub use cluster::publish::PendingPublish;
+pub use cluster::publish::numbering::Numbering;
 pub use cluster::publish::{Incomplete, SlowNodes};
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub use deadline::Deadline;
@@ -107,6 +109,8 @@ pub struct ConsistentHashingKvStore {
     read_sampler: ReadSampler,
     /// Nodes that have no subscribers, so that messages need not be sent to them.
     idle_nodes: IdleNodes,
+    /// How many messages for subscribers this node has had for each other one.
+    sent_numbers: SentNumbers,
     relayed_questions: RelayedQuestions,
     indeterminate_keys: IndeterminateKeys,
     /// The updates of this node's clients that have no final result yet.
@@ -138,6 +142,7 @@ impl ConsistentHashingKvStore {
             claims: claims::Claims::default(),
             forwarded: AtomicU64::new(0),
             idle_nodes: IdleNodes::new(config.nodes.len()),
+            sent_numbers: SentNumbers::new(config.nodes.len()),
             relayed_questions: RelayedQuestions::default(),
             indeterminate_keys: IndeterminateKeys::default(),
             open_updates: Mutex::default(),

@@ -1,7 +1,7 @@
 //! Passes each request of a peer to the part of the node that serves it.
 
 use ringkv_base::flush::FlushMarker;
-use ringkv_base::pubsub::{Message, SubscriptionQuery};
+use ringkv_base::pubsub::{Message, MessageNumber, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -103,7 +103,8 @@ impl Node {
             }
             PeerRequest::Scan(scan) => replica.scan(&scan, now).encode(out),
             PeerRequest::RandomKey { random, nodes } => replica.random_key_for_peer(random, &nodes, now).encode(out),
-            PeerRequest::Publish(message) => self.deliver(message).encode(out),
+            PeerRequest::Publish(message, number) => self.deliver(message, number).encode(out),
+            PeerRequest::LastMessage(number) => self.check_last_message(number).encode(out),
             PeerRequest::Subscriptions(query) => self.find_subscriptions(&query).encode(out),
             PeerRequest::SlotDigests(slots) => replica.slot_digests(&slots, now).encode(out),
             PeerRequest::SlotChanges(question) => replica.slot_changes(question, now).encode(out),
@@ -160,8 +161,13 @@ impl Node {
         None
     }
 
-    fn deliver(&self, message: Message<'_>) -> PeerReply {
-        self.subscriptions.deliver_from_peer(message).map_or(PeerReply::Missing, PeerReply::Integer)
+    fn deliver(&self, message: Message<'_>, number: Option<MessageNumber>) -> PeerReply {
+        self.subscriptions.deliver_from_peer(message, number).map_or(PeerReply::Missing, PeerReply::Integer)
+    }
+
+    fn check_last_message(&self, number: MessageNumber) -> PeerReply {
+        self.subscriptions.check_last_number(number);
+        PeerReply::Ok
     }
 
     fn find_subscriptions(&self, query: &SubscriptionQuery<'_>) -> PeerReply {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::database::Database;
 use ringkv_base::flush::{FlushMarker, FlushMarkers};
-use ringkv_base::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
+use ringkv_base::pubsub::{Lane, Message, MessageNumber, NameFilter, SubscriptionKind, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
@@ -559,13 +559,19 @@ fn messages_about_disks_keep_their_bytes() {
     assert_golden_replies(DISK, &replies);
 }
 
+pub(super) fn message_number() -> MessageNumber {
+    MessageNumber { sender: NodeNumber(2), incarnation: Incarnation::new(7), lane: Lane::AtOnce, position: 3 }
+}
+
 #[test]
 fn messages_to_subscribers_keep_their_bytes() {
-    let publish = |is_sharded| PeerRequest::Publish(Message { is_sharded, channel: b"c\r\n", payload: b"m\xff" });
+    let message = |is_sharded| Message { is_sharded, channel: b"c\r\n", payload: b"m\xff" };
     let query = |kind, filter| PeerRequest::Subscriptions(SubscriptionQuery { kind, filter });
     let requests = vec![
-        ("publish", publish(false)),
-        ("publish-to-shard-channel", publish(true)),
+        ("publish", PeerRequest::Publish(message(false), None)),
+        ("publish-to-shard-channel", PeerRequest::Publish(message(true), None)),
+        ("publish-with-number", PeerRequest::Publish(message(false), Some(message_number()))),
+        ("last-message", PeerRequest::LastMessage(message_number())),
         ("channels", query(SubscriptionKind::Channel, NameFilter::Any)),
         ("matching-shard-channels", query(SubscriptionKind::ShardChannel, NameFilter::Matching(b"a*"))),
         ("named-patterns", query(SubscriptionKind::Pattern, NameFilter::Names(vec![b"a*", b"MATCH"]))),

@@ -8,7 +8,7 @@ use ringkv_base::version::{Base, Hlc};
 use smallvec::smallvec;
 
 use super::golden::{LEDGER, bytes_of, lines};
-use super::golden_tests::{assert_golden, assert_golden_requests, version};
+use super::golden_tests::{assert_golden, assert_golden_requests, message_number, version};
 use super::wire::encode_words;
 use crate::testing::decode_requests;
 use crate::{
@@ -36,7 +36,11 @@ fn ledger_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("floors", LedgerRequest::Floors),
         ("lost", LedgerRequest::Lost),
         ("answered", LedgerRequest::Answered(vec![version(5)])),
-        ("publish", LedgerRequest::Publish { ballot: version(9), messages: MESSAGES }),
+        ("publish", LedgerRequest::Publish { ballot: version(9), messages: MESSAGES, number: None }),
+        (
+            "publish-with-number",
+            LedgerRequest::Publish { ballot: version(9), messages: MESSAGES, number: Some(message_number()) },
+        ),
     ];
     requests.map(|(name, request)| (name, PeerRequest::Ledger(request))).into()
 }

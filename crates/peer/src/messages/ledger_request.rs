@@ -2,9 +2,10 @@
 
 use ringkv_base::binary::{put_bytes, put_version, take_all, take_bytes, take_version};
 use ringkv_base::ledger::LedgerQuery;
+use ringkv_base::pubsub::MessageNumber;
 use ringkv_base::version::{Hlc, Version};
 
-use super::wire::{ParseError, encode_words, number_of, parse_version, wrong_arguments};
+use super::wire::{ParseError, encode_words, number_of, parse_message_number, parse_version, wrong_arguments};
 
 const NAME: &[u8] = b"RLEDGER";
 const SHOW: &[u8] = b"SHOW";
@@ -42,12 +43,15 @@ pub enum LedgerRequest<'a> {
     Lost,
     /// Says that the sender has the replies to these requests: `RLEDGER ANSWERED version*`.
     Answered(Vec<Version>),
-    /// Delivers the messages of an attempt, unless they were delivered before: `RLEDGER PUBLISH ballot messages`.
+    /// Delivers the messages of an attempt, unless they were delivered before:
+    /// `RLEDGER PUBLISH ballot messages [number]`.
     Publish {
         /// The ballot of the attempt.
         ballot: Version,
         /// Its encoded messages.
         messages: &'a [u8],
+        /// The one number that they have together, unless a node of 0.6.0 is left.
+        number: Option<MessageNumber>,
     },
 }
 
@@ -83,7 +87,12 @@ impl<'a> LedgerRequest<'a> {
                 encode_words(&[NAME, ANSWERED], &[&items], out);
             }
             Self::Lost => encode_words(&[NAME, LOST], &[], out),
-            Self::Publish { ballot, messages } => encode_words(&[NAME, PUBLISH], &[&ballot.to_text(), messages], out),
+            Self::Publish { ballot, messages, number: None } => {
+                encode_words(&[NAME, PUBLISH], &[&ballot.to_text(), messages], out);
+            }
+            Self::Publish { ballot, messages, number: Some(number) } => {
+                encode_words(&[NAME, PUBLISH], &[&ballot.to_text(), messages, &number.to_bytes()], out);
+            }
         }
     }
 
@@ -103,7 +112,12 @@ impl<'a> LedgerRequest<'a> {
             [FLOORS] => Ok(Self::Floors),
             [ANSWERED, ids] => take_all(ids, take_version).map(Self::Answered).ok_or_else(wrong),
             [LOST] => Ok(Self::Lost),
-            [PUBLISH, ballot, messages] => Ok(Self::Publish { ballot: parse_version(ballot)?, messages }),
+            [PUBLISH, ballot, messages] => Ok(Self::Publish { ballot: parse_version(ballot)?, messages, number: None }),
+            [PUBLISH, ballot, messages, number] => Ok(Self::Publish {
+                ballot: parse_version(ballot)?,
+                messages,
+                number: Some(parse_message_number(number)?),
+            }),
             _ => Err(wrong()),
         }
     }

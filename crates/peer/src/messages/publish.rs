@@ -2,14 +2,17 @@
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::pubsub::{Message, NameFilter, SubscriberCount, SubscriptionKind, SubscriptionQuery};
+use ringkv_base::pubsub::{Message, MessageNumber, NameFilter, SubscriberCount, SubscriptionKind, SubscriptionQuery};
 
 use super::request::PeerRequest;
-use super::wire::{ParseError, bulk_number, parse_number, wrong_argument, wrong_arguments};
+use super::wire::{
+    ParseError, bulk_number, encode_words, parse_message_number, parse_number, wrong_argument, wrong_arguments,
+};
 
 /// The first element of the reply to `RSUBS`.
 pub(super) const SUBSCRIBERS: &[u8] = b"SUBS";
 
+const LAST: &[u8] = b"LAST";
 const CHANNELS: &[u8] = b"CHANNELS";
 const PATTERNS: &[u8] = b"PATTERNS";
 const SHARD_CHANNELS: &[u8] = b"SHARD";
@@ -17,11 +20,33 @@ const SHARD_CHANNELS: &[u8] = b"SHARD";
 const MATCHING: &[u8] = b"MATCH";
 const NAMES: &[u8] = b"NAMES";
 
-/// Appends `RPUBLISH CHANNELS|SHARD channel message`. The message is last, so that a large one can be sent separately.
-pub(super) fn encode_message(message: &Message<'_>, out: &mut Vec<u8>) {
-    reply::array(out, 4);
-    reply::bulk(out, b"RPUBLISH");
+/// Appends `RPUBLISH [number] CHANNELS|SHARD channel message`. The message is last, so that a large one can be sent
+/// separately.
+pub(super) fn encode_message(message: &Message<'_>, number: Option<MessageNumber>, out: &mut Vec<u8>) {
+    if let Some(number) = number {
+        out.extend_from_slice(b"*5\r\n$8\r\nRPUBLISH\r\n");
+        reply::bulk(out, &number.to_bytes());
+    } else {
+        out.extend_from_slice(b"*4\r\n$8\r\nRPUBLISH\r\n");
+    }
     encode_arguments(message, out);
+}
+
+/// Appends `RPUBLISH LAST number`.
+pub(super) fn encode_last_number(number: MessageNumber, out: &mut Vec<u8>) {
+    encode_words(&[b"RPUBLISH", LAST], &[&number.to_bytes()], out);
+}
+
+/// Reads the arguments of `RPUBLISH`.
+pub(super) fn parse_request<'a>(args: &[&'a [u8]]) -> Result<PeerRequest<'a>, ParseError> {
+    match *args {
+        [number, kind, channel, payload] => {
+            Ok(PeerRequest::Publish(parse_message(kind, channel, payload)?, Some(parse_message_number(number)?)))
+        }
+        [kind, channel, payload] => Ok(PeerRequest::Publish(parse_message(kind, channel, payload)?, None)),
+        [LAST, number] => parse_message_number(number).map(PeerRequest::LastMessage),
+        _ => Err(wrong_arguments(b"RPUBLISH")),
+    }
 }
 
 /// Appends the three arguments that a message takes.
@@ -106,6 +131,8 @@ mod tests {
             ("RPUBLISH CHANNELS c", "wrong arguments for 'RPUBLISH'"),
             ("RPUBLISH PATTERNS c m", "'PATTERNS' is not a kind of channel"),
             ("RPUBLISH FOO c m", "'FOO' is not a kind of channel"),
+            ("RPUBLISH 1 CHANNELS c m", "'1' is not a number of a message"),
+            ("RPUBLISH LAST 1", "'1' is not a number of a message"),
             ("RSUBS", "wrong arguments for 'RSUBS'"),
             ("RSUBS FOO", "'FOO' is not a kind of channel"),
             ("RSUBS CHANNELS MATCH", "wrong arguments for 'RSUBS'"),

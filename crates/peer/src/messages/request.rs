@@ -7,7 +7,7 @@
 use ringkv_base::codec::{Request, reply};
 use ringkv_base::database::Database;
 use ringkv_base::flush::FlushMarker;
-use ringkv_base::pubsub::{Message, SubscriptionQuery};
+use ringkv_base::pubsub::{Message, MessageNumber, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -171,8 +171,11 @@ pub enum PeerRequest<'a> {
     Transaction(TransactionRequest<'a>),
     /// Several of these, of one round: `RSTEPS`, see `steps.rs`.
     Steps(Steps<'a>),
-    /// PUBLISH and SPUBLISH deliver a message to the receiver's subscribers: `RPUBLISH`, see `publish.rs`.
-    Publish(Message<'a>),
+    /// PUBLISH and SPUBLISH deliver a message to the receiver's subscribers: `RPUBLISH`, see `publish.rs`. It has no
+    /// number while a node of 0.6.0 is left.
+    Publish(Message<'a>, Option<MessageNumber>),
+    /// The number of the last message that the sender has had for the receiver: `RPUBLISH LAST number`.
+    LastMessage(MessageNumber),
     /// PUBSUB asks for names that have subscribers: `RSUBS`, see `publish.rs`.
     Subscriptions(SubscriptionQuery<'a>),
     /// FLUSHALL: drop every record older than `version`, and refuse such records from now on:
@@ -313,7 +316,8 @@ impl<'a> PeerRequest<'a> {
             Self::Update(request) => request.encode(out),
             Self::Transaction(request) => request.encode(out),
             Self::Steps(steps) => steps.encode(out),
-            Self::Publish(message) => publish::encode_message(message, out),
+            Self::Publish(message, number) => publish::encode_message(message, *number, out),
+            Self::LastMessage(number) => publish::encode_last_number(*number, out),
             Self::Subscriptions(query) => publish::encode_query(query, out),
             Self::Flush { version, is_committed } => encode_flush(None, *version, *is_committed, out),
             Self::FlushDatabase { database, version, is_committed } => {
@@ -396,9 +400,7 @@ impl<'a> PeerRequest<'a> {
             (b"RLEDGER", args) => LedgerRequest::parse(args).map(Self::Ledger),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RSTEPS", [count, steps]) => Steps::parse(count, steps).map(Self::Steps),
-            (b"RPUBLISH", [kind, channel, payload]) => {
-                publish::parse_message(kind, channel, payload).map(Self::Publish)
-            }
+            (b"RPUBLISH", args) => publish::parse_request(args),
             (b"RSUBS", args) => publish::parse_query(args),
             (b"RSUMS", [b"SINCE", question]) => Ok(Self::SlotChanges(question)),
             // A node of 0.6.0 omits the word when it needs only the flush markers of the reply.

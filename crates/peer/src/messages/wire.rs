@@ -2,6 +2,7 @@
 //! malformed ones.
 
 use ringkv_base::codec::{Protocol, reply};
+use ringkv_base::pubsub::MessageNumber;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Incarnation, VERSION_TEXT_BYTES, Version};
@@ -117,6 +118,11 @@ pub(super) fn bulk_words(words: &[&[u8]], out: &mut Vec<u8>) {
     for word in words {
         reply::bulk(out, word);
     }
+}
+
+/// Reads the number of a message for subscribers.
+pub(super) fn parse_message_number(bytes: &[u8]) -> Result<MessageNumber, ParseError> {
+    MessageNumber::from_bytes(bytes).ok_or_else(|| wrong_argument("number of a message", bytes))
 }
 
 /// Appends `number` as a bulk string of decimal digits.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ringkv_base::codec::{DecodeLimits, LARGE_BULK_BYTES, ReplyDecoder, RequestDecoder};
-use ringkv_base::pubsub::Message;
+use ringkv_base::pubsub::{Message, MessageNumber};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::{boxed, join_all};
 use ringkv_base::version::Version;
@@ -22,6 +22,9 @@ use crate::coordinator::ConsistentHashingKvStore;
 
 /// For so many `request_timeout`s a question is repeated: the direct way may take one to fail, and the way through a third node another.
 const TIMEOUTS_MAX: u32 = 3;
+
+/// About what is sent of a short message for subscribers.
+const PUBLISH_BYTES: usize = 192;
 
 /// A node runs, but has not answered. It may have carried the request out.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -144,7 +147,7 @@ impl AllNodes<'_> {
         let ask = PeerRequest::Server(ServerRequest::Relayed(RelayRequest::Ask { id, node, request: b"" }));
         let mut message = PeerMessage::new();
         message.push_with_args(&ask, &[encoded.into()]);
-        if matches!(request, PeerRequest::Publish(_)) {
+        if matches!(request, PeerRequest::Publish(..) | PeerRequest::LastMessage(_)) {
             message.keep_publish_order();
         }
         Relayed { relay, accepted: send(message), answer }
@@ -192,11 +195,11 @@ impl AllNodes<'_> {
         let health = if self.others().any(|other| other == node) { peers.health(node) } else { Health::Down };
         let message = match request {
             _ if health == Health::Down => return PeerReply::Missing,
-            PeerRequest::Publish(message) if !replica.is_linked(peer) => {
-                self.0.pass_on(node, message);
+            PeerRequest::Publish(..) | PeerRequest::LastMessage(_) if !replica.is_linked(peer) => {
+                drop(peers.exchange(node, encode_for_subscribers(&request)));
                 return PeerReply::no_link_to_sender();
             }
-            PeerRequest::Publish(message) => encode_message(message, PeerRequest::Publish),
+            PeerRequest::Publish(..) | PeerRequest::LastMessage(_) => encode_for_subscribers(&request),
             // The peer has waited a whole timeout for it, and this node is about to.
             _ if health == Health::Suspect && !replica.broken_links.contains(peer, node) => return PeerReply::Missing,
             _ if !replica.is_linked(peer) => {
@@ -222,18 +225,29 @@ impl AllNodes<'_> {
     }
 }
 
-/// Encodes a `request` that ends with a message for subscribers.
-pub(super) fn encode_message<'m>(
-    message: Message<'m>,
-    request: impl FnOnce(Message<'m>) -> PeerRequest<'m>,
+/// Encodes a request that brings a message for subscribers, or the last number of these. A large message is copied.
+pub(super) fn encode_for_subscribers(request: &PeerRequest<'_>) -> PeerMessage {
+    let mut encoded = PeerMessage::with_capacity(PUBLISH_BYTES);
+    match *request {
+        PeerRequest::Publish(message, number) if message.payload.len() >= LARGE_BULK_BYTES => {
+            return encode_large_message(message, number, &Bytes::copy_from_slice(message.payload));
+        }
+        _ => encoded.push(request),
+    }
+    encoded.keep_publish_order();
+    // Without a number, the receiver would deliver a repetition.
+    if matches!(request, PeerRequest::Publish(_, None)) { encoded } else { encoded.repeatable() }
+}
+
+/// Encodes a large message, whose `payload` the requests to several nodes share.
+pub(super) fn encode_large_message(
+    message: Message<'_>,
+    number: Option<MessageNumber>,
+    payload: &Bytes,
 ) -> PeerMessage {
     let mut encoded = PeerMessage::new();
-    if message.payload.len() < LARGE_BULK_BYTES {
-        encoded.push(&request(message));
-    } else {
-        let payload = Bytes::copy_from_slice(message.payload);
-        encoded.push_with_args(&request(Message { payload: b"", ..message }), &[payload]);
-    }
+    let request = PeerRequest::Publish(Message { payload: b"", ..message }, number);
+    encoded.push_with_args(&request, std::slice::from_ref(payload));
     encoded.keep_publish_order();
     encoded
 }

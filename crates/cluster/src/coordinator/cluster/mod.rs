@@ -11,5 +11,6 @@ mod random_key;
 pub(super) mod relayed_questions;
 mod scan;
 pub(super) mod scan_pages;
+pub(super) mod sent_numbers;
 mod wait;
 pub(super) mod written_slots;

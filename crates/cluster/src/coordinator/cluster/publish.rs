@@ -2,12 +2,13 @@
 //!
 //! A message goes to each node once, on the link that also carries the writes, so a node that keeps a key has every
 //! earlier write of this node when it delivers the message. Behind a broken link, a node gets it through a third one.
-//! A node that none can reach misses it: messages are not stored.
+//! A node that none can reach misses it, and then closes its subscribers (`publish/numbering.rs`).
 //!
 //! The reply to PUBLISH is a count, and programs take 0 for proof that nobody listens. So it waits as all counts do (`all_nodes.rs`).
 //! Only the publisher waits: the message has left by then. A node that hangs costs it one timeout in all. A slow one would cost
 //! it something with each message, so that one reports its numbers of subscribers instead.
 
+pub(in crate::coordinator) mod numbering;
 mod removals;
 
 use std::collections::BTreeMap;
@@ -15,15 +16,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::LARGE_BULK_BYTES;
-use ringkv_base::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
+use ringkv_base::pubsub::{Lane, Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use ringkv_base::ring::{NodeNumber, Slot};
-use ringkv_peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, ServerRequest};
+use ringkv_peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::all_nodes::{AllNodes, Attempt, NoAnswer, Relayed, encode_message};
+use super::all_nodes::{AllNodes, Attempt, NoAnswer, Relayed, encode_for_subscribers, encode_large_message};
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
 use crate::replica::FanOut;
+
+use numbering::Numbering;
 
 /// How long a message waits for earlier updates to reach all replicas. Others may go on changing the same slots, so that
 /// they never become equal.
@@ -75,12 +78,12 @@ impl ConsistentHashingKvStore {
     /// the other arrive in that order, also if nobody waits for the first.
     #[must_use]
     pub fn start_publish(&self, message: Message<'_>) -> PendingPublish {
-        self.start_publish_by(message, &|node, request| self.send_after_disk(node, request))
+        self.start_publish_in(Lane::AfterDisk, message)
     }
 
     /// The same for a client whose earlier writes and messages have all passed that wait. It is sent before this returns.
     pub fn start_publish_at_once(&self, message: Message<'_>) -> PendingPublish {
-        self.start_publish_by(message, &|node, request| self.peers.exchange(node, request))
+        self.start_publish_in(Lane::AtOnce, message)
     }
 
     /// Sends something that tells the clients of a peer of writes.
@@ -93,25 +96,30 @@ impl ConsistentHashingKvStore {
         self.node.persistence.outbox.has_large_message() || self.peers.has_publish_backlog(node)
     }
 
-    fn start_publish_by(
-        &self,
-        message: Message<'_>,
-        send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange,
-    ) -> PendingPublish {
+    fn start_publish_in(&self, lane: Lane, message: Message<'_>) -> PendingPublish {
         let sent_at = Instant::now();
         let is_large = message.payload.len() >= LARGE_BULK_BYTES;
         let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), relayed: Vec::new() };
-        let mut encoded = None;
+        let mut large_payload = None;
+        let numbering = Numbering(self);
         for node in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
-            if self.peers.link_state(node) == LinkState::Down {
-                pending.relayed.extend(self.relay(node, message, send));
-                continue;
-            }
             if self.idle_nodes.contains(node, sent_at) {
                 continue;
             }
-            let request = encoded.get_or_insert_with(|| encode_message(message, PeerRequest::Publish));
-            let exchange = send(node, request.clone());
+            if self.peers.link_state(node) == LinkState::Down {
+                let relay = |number| numbering.relay(node, lane, &PeerRequest::Publish(message, number));
+                pending.relayed.extend(numbering.with_next(node, lane, relay));
+                continue;
+            }
+            let exchange = numbering.with_next(node, lane, |number| {
+                let encoded = if is_large {
+                    let payload = large_payload.get_or_insert_with(|| Bytes::copy_from_slice(message.payload));
+                    encode_large_message(message, number, payload)
+                } else {
+                    encode_for_subscribers(&PeerRequest::Publish(message, number))
+                };
+                numbering.send(node, lane, encoded)
+            });
             if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
             {
                 pending.known += there as u64;
@@ -123,30 +131,9 @@ impl ConsistentHashingKvStore {
         pending
     }
 
-    /// Has a third node pass a message on to `node`, if the link to that is broken.
-    #[cold]
-    fn relay(
-        &self,
-        node: NodeNumber,
-        message: Message<'_>,
-        send: &dyn Fn(NodeNumber, PeerMessage) -> Exchange,
-    ) -> Option<Relayed> {
-        let nodes = AllNodes(self);
-        if !nodes.is_behind_broken_link(node) {
-            return None;
-        }
-        if let Some(relay) = nodes.relay_to(node) {
-            return Some(nodes.send_through(relay, node, &PeerRequest::Publish(message), |ask| send(relay, ask)));
-        }
-        // No third node could send an answer back, so the message goes without a count of its receivers.
-        let relay = self.linked_nodes().find(|&relay| !self.replica.broken_links.contains(relay, node))?;
-        drop(send(relay, encode_message(message, |message| PeerRequest::Server(ServerRequest::Relay(node, message)))));
-        None
-    }
-
-    /// RRELAY. As any message, it is lost if the link is down.
+    /// Serves the `RRELAY` with which a node of 0.6.0 has a message passed on. It is lost if the link is down.
     pub fn pass_on(&self, node: NodeNumber, message: Message<'_>) {
-        drop(self.peers.exchange(node, encode_message(message, PeerRequest::Publish)));
+        drop(self.peers.exchange(node, encode_for_subscribers(&PeerRequest::Publish(message, None))));
     }
 
     /// Reads the numbers of subscribers at `node`, if it is slow and has reported them.
@@ -235,7 +222,7 @@ impl ConsistentHashingKvStore {
             match exchange.await.replies.pop() {
                 Some(PeerReply::Integer(there)) => count += there,
                 Some(PeerReply::Missing) => self.idle_nodes.insert(node, sent_at),
-                // The message may be lost with the connection. It is not sent again, since it must not arrive twice.
+                // If the message is lost with the link, that node closes its subscribers.
                 Some(_) | None => {}
             }
         }

@@ -13,7 +13,7 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::{Message, OwnedMessage};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Version;
-use ringkv_peer::{Health, LedgerRequest, PeerReply};
+use ringkv_peer::{Health, PeerReply};
 
 use tokio::time::Instant;
 
@@ -53,7 +53,6 @@ impl Publication {
         coordinator.publish_certain_removals();
         let replica = &coordinator.replica;
         let sent_at = Instant::now();
-        let request = |_| LedgerRequest::Publish { ballot: self.ballot, messages: &self.messages };
         let nodes = replica.topology.numbers().filter(|&node| !coordinator.idle_nodes.contains(node, sent_at));
         let is_awaited = |&node: &NodeNumber| {
             coordinator.peers.health(node) == Health::Alive
@@ -61,8 +60,8 @@ impl Publication {
                 && !is_on(Mutation::ReplyOvertakesMessages)
         };
         let (awaited, others): (Vec<_>, Vec<_>) = nodes.partition(is_awaited);
-        drop(Questions::ask(coordinator, others, request));
-        let mut questions = Questions::ask(coordinator, awaited, request);
+        drop(Questions::publish(coordinator, others, self.ballot, &self.messages));
+        let mut questions = Questions::publish(coordinator, awaited, self.ballot, &self.messages);
         let coordinator = Arc::clone(coordinator);
         async move {
             while let Some((node, answer)) = questions.next(&coordinator).await {
@@ -90,7 +89,7 @@ pub(super) fn deliver(
         for message in messages {
             if from == coordinator.replica.number {
                 subscriptions.deliver(message);
-            } else if subscriptions.deliver_from_peer(message).is_none() {
+            } else if subscriptions.deliver_from_peer(message, None).is_none() {
                 return PeerReply::Missing;
             }
         }

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use ringkv_base::ledger::{Excerpt, LedgerQuery, Standing};
+use ringkv_base::pubsub::Lane;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest};
 
 use super::serve::serve;
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{ConsistentHashingKvStore, Numbering};
 use crate::replica::{FanOut, Patience};
 
 /// A message that spreads entries ends with the one with which it has so many bytes.
@@ -31,16 +32,35 @@ impl Questions {
             if node == coordinator.replica.number {
                 questions.own_answer = Some(serve(coordinator, node, &request_for(node)));
             } else {
-                let request = request_for(node);
-                let publishes = matches!(request, LedgerRequest::Publish { .. });
-                let mut message = PeerMessage::from(PeerRequest::Ledger(request));
-                if publishes {
-                    message.keep_publish_order();
-                    questions.others.add(node, coordinator.send_after_disk(node, message.repeatable()));
-                } else {
-                    questions.others.send(&*coordinator.peers, node, message.repeatable());
-                }
+                let message = PeerMessage::from(PeerRequest::Ledger(request_for(node)));
+                questions.others.send(&*coordinator.peers, node, message.repeatable());
             }
+        }
+        questions
+    }
+
+    /// Sends the encoded `messages` of an attempt to each of these nodes. This node may be among them.
+    pub(super) fn publish(
+        coordinator: &ConsistentHashingKvStore,
+        nodes: Vec<NodeNumber>,
+        ballot: Version,
+        messages: &[u8],
+    ) -> Self {
+        let mut questions = Self { own_answer: None, others: FanOut::default() };
+        let request = |number| LedgerRequest::Publish { ballot, messages, number };
+        let numbering = Numbering(coordinator);
+        for node in nodes {
+            if node == coordinator.replica.number {
+                questions.own_answer = Some(serve(coordinator, node, &request(None)));
+                continue;
+            }
+            numbering.with_next(node, Lane::AfterDisk, |number| {
+                if coordinator.incarnation_of(node).is_some() {
+                    let mut message = PeerMessage::from(PeerRequest::Ledger(request(number)));
+                    message.keep_publish_order();
+                    questions.others.add(node, numbering.send(node, Lane::AfterDisk, message.repeatable()));
+                }
+            });
         }
         questions
     }

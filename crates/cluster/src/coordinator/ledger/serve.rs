@@ -41,7 +41,12 @@ pub fn serve(coordinator: &ConsistentHashingKvStore, from: NodeNumber, request: 
             PeerReply::Ok
         }
         LedgerRequest::Lost => PeerReply::Integer(replica.sent_results.last_lost(from)),
-        LedgerRequest::Publish { ballot, messages } => deliver(coordinator, from, ballot, messages),
+        LedgerRequest::Publish { ballot, messages, number } => {
+            if let Some(number) = number {
+                coordinator.node.subscriptions.note_arrival(number);
+            }
+            deliver(coordinator, from, ballot, messages)
+        }
     }
 }
 

@@ -287,7 +287,8 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Membership(_)
             | PeerRequest::Server(_)
             | PeerRequest::Heartbeat
-            | PeerRequest::Publish(_)
+            | PeerRequest::Publish(..)
+            | PeerRequest::LastMessage(_)
             | PeerRequest::Ledger(
                 LedgerRequest::Publish { .. }
                     | LedgerRequest::Floor(_)

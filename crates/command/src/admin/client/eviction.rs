@@ -6,6 +6,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use ringkv_base::memory::working::STALL_TIME;
+use ringkv_base::pubsub::FeedClosed;
 use tokio::time::{Instant, timeout_at};
 
 use super::registry::Client;
@@ -63,6 +64,6 @@ fn evict(client: &Client) {
     client.account.set_evicted();
     client.kill_token.kill();
     if let Some(feed) = client.inbox.feed() {
-        feed.close();
+        feed.close(FeedClosed::OutputLimit);
     }
 }

@@ -104,9 +104,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     )
     .flags(READ)
     .arguments(&[Argument::string("slots"), Argument::string("kind").optional()]),
-    command(CommandId::RPublish, "rpublish", 4, "Delivers a message to the subscribers of this node.")
+    command(CommandId::RPublish, "rpublish", -3, "Delivers a message to the subscribers of this node.")
         .flags(INTERNAL.union(Flags::FAST))
-        .arguments(&[Argument::string("kind"), Argument::string("channel"), Argument::string("message")]),
+        .arguments(&[
+            Argument::string("number").optional(),
+            Argument::string("kind"),
+            Argument::string("channel"),
+            Argument::string("message"),
+        ]),
     command(CommandId::RLedger, "rledger", -2, "Reads or adds to the ledger, by which requests in doubt are decided.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("request").multiple()]),
