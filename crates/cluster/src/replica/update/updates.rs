@@ -337,7 +337,9 @@ impl Replica {
     pub(crate) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
         let slot = Slot::of_key(key);
         let is_behind = self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking);
-        if is_behind && self.may_serve_reads(slot) && !self.declines_values() {
+        // A catch-up may have passed the slot already. Hints mend that if they are on.
+        let needs_repair = is_behind && (self.may_serve_reads(slot) || !self.keeps_hints());
+        if needs_repair && !self.declines_values() {
             self.forwarded.repair(key, Repair { lacking, proposer });
         }
     }

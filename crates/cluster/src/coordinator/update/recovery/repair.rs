@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::ring::Slot;
+use tokio::time::sleep;
 
 use crate::coordinator::deadline::Deadline;
 use crate::coordinator::update::forwarding::Target;
@@ -25,7 +26,13 @@ pub(in crate::coordinator::update) async fn request(
     Repair { lacking, proposer }: Repair,
 ) {
     let UpdateEngine { replica, coordinator, .. } = &*engine;
-    for source in coordinator.reading_order(Slot::of_key(&key)) {
+    let slot = Slot::of_key(&key);
+    // A replica that catches up would refuse the repair, too. Even if the catch-up brings `lacking`, the repair is
+    // needed, because it also stands for the writes of the key that are refused meanwhile.
+    while replica.syncing.contains(slot) {
+        sleep(coordinator.silence().check_interval()).await;
+    }
+    for source in coordinator.reading_order(slot) {
         if source != replica.number
             && engine.is_linked(source)
             && coordinator.node.large_values.stage(&*coordinator.peers, source, &key).await >= Some(lacking)
