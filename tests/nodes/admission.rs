@@ -286,13 +286,36 @@ fn a_pause_of_writes_holds_only_transactions_and_scripts_that_may_write() {
 
 #[test]
 fn a_blocked_reader_is_served_during_a_pause_of_writes() {
-    let cluster = Cluster::start(&Layout::of(3));
+    let mut cluster = Cluster::start(&Layout::of(3));
     let mut reader = cluster.node(0).client();
     reader.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]);
     reader.send(command(&["XREAD", "BLOCK", "0", "STREAMS", "s", "0"]));
     wait_until("it waits", || cluster.node(0).info("blocked_clients").as_deref() == Some("1"));
+    // A node that starts during a pause does not have it.
+    cluster.kill(1);
+    cluster.spawn(1);
+    cluster.wait_all_ready();
     cluster.node(1).client().ask(&["XADD", "s", "*", "f", "v"]);
     assert!(matches!(reader.reply(), Reply::Array(_)));
+}
+
+#[test]
+fn a_pause_and_its_end_hold_at_all_nodes() {
+    let cluster = Cluster::start(&Layout::of(3));
+    let mut clients = [0, 1, 2].map(|node| cluster.node(node).client());
+    for (scope, request) in [("WRITE", ["DEL", "a"]), ("ALL", ["EXISTS", "a"])] {
+        assert_eq!(cluster.node(0).client().ask(&["CLIENT", "PAUSE", "600000", scope]), Reply::ok());
+        for client in &mut clients {
+            client.send(command(&request));
+            client.stream().set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+            assert!(client.try_reply().is_err(), "{request:?} waits");
+            client.stream().set_read_timeout(Some(TIMEOUT)).unwrap();
+        }
+        // A program may send the pause to each node.
+        assert_eq!(cluster.node(1).client().ask(&["CLIENT", "PAUSE", "600000", scope]), Reply::ok());
+        assert_eq!(cluster.node(2).client().ask(&["CLIENT", "UNPAUSE"]), Reply::ok());
+        assert_eq!(clients.each_mut().map(|client| client.reply()), [0; 3].map(Reply::Integer));
+    }
 }
 
 #[test]
@@ -307,8 +330,6 @@ fn paused_clients_wait_and_then_continue() {
     client.stream().set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     assert!(client.try_reply().is_err(), "it waits");
     client.stream().set_read_timeout(Some(TIMEOUT)).unwrap();
-    // Clients of other nodes do not wait, although this node is a replica.
-    assert_eq!(cluster.node(1).client().ask(&["SET", "b", "1"]), Reply::ok());
     assert_eq!(admin.ask(&["CLIENT", "UNPAUSE"]), Reply::ok());
     assert_eq!((client.reply(), client.reply()), (Reply::ok(), Reply::bulk("1")));
 

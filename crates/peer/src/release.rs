@@ -22,6 +22,7 @@
 //! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
 //!   (`coordinator/batch/counted_reads.rs`).
 //! * It knows no numbers of messages, so none has one while it is left (`coordinator/cluster/publish/numbering.rs`).
+//! * It knows no `RCLIENTS PAUSE`, so a pause stays at one node while it is left (`command/admin/client/control.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).

@@ -7,7 +7,8 @@ use std::time::Duration;
 use ringkv_base::codec::reply;
 use ringkv_base::config::QuorumErrors;
 use ringkv_base::topology::Quorum;
-use ringkv_peer::ClientsRequest;
+use ringkv_cluster::coordinator::AllNodes;
+use ringkv_peer::{ClientsRequest, PeerRequest, Release, ServerRequest};
 
 use crate::catalog::frame::{integer, map};
 use crate::errors::CommandError;
@@ -46,7 +47,7 @@ pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError
     Ok(Flow::EndBatch)
 }
 
-/// CLIENT PAUSE: delays this node's clients, either all commands or only writes.
+/// CLIENT PAUSE: delays the clients of all nodes, either all commands or only writes.
 pub(crate) fn pause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
     if request.len() > 4 {
@@ -60,13 +61,30 @@ pub(crate) fn pause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let timeout = parse_i64(request.arg(2)).ok_or(CommandError::TimeoutNotAnInteger)?;
     let timeout = u64::try_from(timeout).map_err(|_| CommandError::TimeoutNegative)?;
     context.server.pause.begin(scope, Duration::from_millis(timeout));
-    Ok(context.ok())
+    Ok(pass_on(context, ClientsRequest::Pause { millis: timeout, only_writes: scope == PauseScope::Write }))
 }
 
-/// CLIENT UNPAUSE: ends the pause.
+/// CLIENT UNPAUSE: ends the pause at all nodes.
 pub(crate) fn unpause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.pause.end();
-    Ok(context.ok())
+    Ok(pass_on(context, ClientsRequest::Unpause))
+}
+
+/// Replies OK once all other nodes that are not down have served `request`.
+fn pass_on(context: &mut Context<'_>, request: ClientsRequest<'static>) -> Flow {
+    let replica = &context.server.replica;
+    if replica.topology.members().len() == 1 || !replica.all_have(Release::V0_7) {
+        return context.ok();
+    }
+    Flow::defer(move |DeferredContext { server, batch, .. }| {
+        infallible(async move {
+            let request = PeerRequest::Server(ServerRequest::Clients(request));
+            match AllNodes(&server.coordinator).ask(&request).await {
+                Ok(_) => reply::ok(&mut batch.out),
+                Err(error) => reply::error(&mut batch.out, &error.to_string()),
+            }
+        })
+    })
 }
 
 /// CLIENT UNBLOCK: ends the wait of a client in a blocking command other than WAIT.

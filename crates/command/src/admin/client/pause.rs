@@ -1,8 +1,8 @@
 //! CLIENT PAUSE: for some time, commands of this node's clients wait before they are served.
 //!
 //! A session checks before each command whether there is a pause, which costs a load of a byte that hardly ever
-//! changes, and if so waits for its end. Peers are never paused: their messages serve the clients of other nodes, which
-//! the pause does not concern.
+//! changes, and if so waits for its end. Each node holds back its own clients. Peers are never paused, so that the
+//! requests which are under way can end.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -116,11 +116,12 @@ impl Pause {
 
 impl PauseScope {
     /// Whether the command of `request` may have to wait. Requests that will be refused do not wait, nor does
-    /// the handshake of a peer, or CLIENT UNPAUSE, which ends the pause. (In Redis it waits too if all commands do.)
+    /// the handshake of a peer. Unlike in Redis, neither do CLIENT UNPAUSE, which ends the pause, and CLIENT PAUSE,
+    /// which cluster clients send to one node after the other.
     #[must_use]
     pub(crate) fn applies_to(self, request: &Request<'_>) -> bool {
         table::resolve(request.args()).is_ok_and(|spec| {
-            spec.id != CommandId::ClientUnpause
+            !matches!(spec.id, CommandId::ClientPause | CommandId::ClientUnpause)
                 && !spec.is_internal()
                 && (self == Self::All || spec.has_effect() || spec.id == CommandId::Exec)
         })

@@ -119,7 +119,7 @@ const CLIENT: &[CommandSpec] = &[
     command(CommandId::ClientNoTouch, "client|no-touch", 3, "7.2.0", "Is accepted and changes nothing.")
         .flags(NOSCRIPT)
         .arguments(&[ON_OFF]),
-    command(CommandId::ClientPause, "client|pause", -3, "2.9.50", "Lets the clients of this node wait for some time.")
+    command(CommandId::ClientPause, "client|pause", -3, "2.9.50", "Lets the clients of all nodes wait for some time.")
         .flags(ADMIN)
         .arguments(&[Argument::integer("timeout"), PAUSE_MODE]),
     command(CommandId::ClientReply, "client|reply", 3, "3.2.0", "Switches the connection's replies on or off.")

@@ -216,7 +216,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         Argument::string("kind-or-id"),
         Argument::string("argument").multiple(),
     ]),
-    command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
+    command(CommandId::RClients, "rclients", -2, "Lists, closes or pauses the node's clients, for another node.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),
     command(CommandId::RTrack, "rtrack", -2, "Watches the node for tracking clients, or reports changed keys.")

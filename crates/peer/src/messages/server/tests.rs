@@ -75,6 +75,9 @@ fn requests_about_clients_keep_their_golden_bytes() {
         ("kill", ClientsRequest::Kill(vec![b"ID", b"5"])),
         ("unblock", ClientsRequest::Unblock { client: 5, with_error: false }),
         ("unblock-error", ClientsRequest::Unblock { client: 5, with_error: true }),
+        ("pause", ClientsRequest::Pause { millis: 5, only_writes: false }),
+        ("pause-writes", ClientsRequest::Pause { millis: 5, only_writes: true }),
+        ("unpause", ClientsRequest::Unpause),
     ];
     assert_golden("clients:", ServerRequest::Clients, requests);
 
