@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::plan::REQUEST_TIMEOUT_MS;
 
 /// How long a bystander may wait while nothing fails or changes.
-const WAIT_MAX: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS);
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS);
 /// How long it may wait otherwise. A failure has to be noticed, and its requests decided and repeated.
 pub(super) const DISTURBED_WAIT_MAX: Duration = Duration::from_millis(5 * REQUEST_TIMEOUT_MS);
 /// Nodes take this long at most to learn that a peer is no longer full.
@@ -62,11 +62,19 @@ pub(super) enum Grievance {
     Wait(Duration),
     /// A tracking client has held a replaced value for so long.
     LateInvalidation(Duration),
+    /// A subscriber's connection was closed.
+    ClosedSubscriber,
     /// It was served although the cluster was locked.
     ServedDespiteLock,
 }
 
 impl Grievance {
+    /// The first error among these replies, or the end of the connection.
+    pub(super) fn of_replies(replies: &[Option<String>]) -> Option<Self> {
+        let failure = replies.iter().find(|reply| reply.as_ref().is_none_or(|text| error_in(text).is_some()))?;
+        Some(Self::Error(failure.as_deref().and_then(error_in).map(str::to_owned)))
+    }
+
     pub(super) fn of_wait(wait: Duration) -> Option<Self> {
         (wait > WAIT_MAX).then_some(Self::Wait(wait))
     }
@@ -81,6 +89,7 @@ impl Grievance {
             Self::Error(_) => "a client gets an error although a quorum is up",
             Self::Wait(_) => "a bystander waits",
             Self::LateInvalidation(_) => "an invalidation is late",
+            Self::ClosedSubscriber => "a subscriber is closed although no link is cut",
             Self::ServedDespiteLock => "a locked cluster serves a client",
         }
     }
@@ -136,6 +145,7 @@ impl Excuses {
             Grievance::ServedDespiteLock => has(Excuse::NodeIsCutOff(complaint.node)),
             Grievance::Error(Some(error)) if error.contains("OOM") => has(Excuse::FullMemory),
             Grievance::Error(_) => may_fail || has(Excuse::Lock),
+            Grievance::ClosedSubscriber => may_fail || has(Excuse::LinkIsCut),
             Grievance::Wait(wait) => may_fail || may_take(*wait),
             Grievance::LateInvalidation(wait) => {
                 has(Excuse::LinkIsCut) || has(Excuse::DiskHangs(complaint.node)) || may_take(*wait)

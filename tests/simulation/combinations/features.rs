@@ -106,6 +106,8 @@ features! {
     Invalidations 35,
     /// A large value is copied more often than the memory has room for.
     Copies 25,
+    /// Each node has a publisher, and a subscriber that has to get all messages or be closed.
+    Messages 30,
 
     // A new feature goes here. The place of a feature decides its random numbers, on which the scenarios rely.
 }

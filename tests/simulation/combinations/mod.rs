@@ -7,6 +7,7 @@
 //! | Replies are those of one Redis, as far as the settings promise that. | `writes.rs`, `counters.rs`, and the trials of `../model` |
 //! | A listing or a count has the keys that exist. | `listings.rs` |
 //! | A tracking client gets its invalidation in time, or is closed. | `tracking.rs` |
+//! | A subscriber gets each message once and in order, or is closed. | `messages.rs` |
 //! | What was on the disks outlasts a power cut. | `power_cuts.rs` |
 //! | Memory stays within its margin, and about as much is evicted as is written. | `memory.rs` |
 //! | Copies would fit into that margin after a start, too. | `copies.rs` |
@@ -23,6 +24,7 @@ mod faults;
 mod features;
 mod listings;
 mod memory;
+mod messages;
 mod operator;
 mod plan;
 mod power_cuts;

@@ -272,3 +272,8 @@ fn a_single_node_with_rules_writes_several_keys_in_one_step() {
 fn a_leave_whose_proposer_dies_takes_no_later_change_by_surprise() {
     assert_holds("FiveNodes,NoDirectory,MemoryLimit,Distance,Leave,Crash,Backlog", 891_169_355..891_169_356);
 }
+
+#[test]
+fn the_first_messages_of_a_restarted_node_reach_all_others() {
+    assert_holds("SyncAlways,Events,RollingRestart,Isolation,Messages", 138..139);
+}

@@ -9,7 +9,7 @@ use ringkv::topology::Role;
 use tokio::time::{Instant, timeout};
 
 use super::counters::Counters;
-use super::excuses::{Complaint, Excuses, Grievance, error_in};
+use super::excuses::{Complaint, Excuses, Grievance};
 use super::features::Feature;
 use super::listings::Listings;
 use super::plan::{Assignment, Plan, has_expiry};
@@ -21,7 +21,7 @@ use crate::support::history::History;
 use crate::support::rng::SeededRng;
 
 /// Nodes give up on a request long before this time.
-const REPLY_TIMEOUT: Duration = Duration::from_mins(2);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_mins(2);
 /// How often the operator tries a request, and the pause in between.
 const ATTEMPTS_MAX: usize = 150;
 const RETRY_PAUSE_MS: u64 = 200;
@@ -154,9 +154,8 @@ impl Site {
         let request = format!("{:.60}", commands.iter().find(is_telling).unwrap());
         let replies = timeout(REPLY_TIMEOUT, self.cluster.connect(node).pipeline(commands)).await;
         let replies = replies.unwrap_or_else(|_| panic!("{request} at node {node} never gets a reply"));
-        let is_failure = |reply: &&Option<String>| reply.as_ref().is_none_or(|text| error_in(text).is_some());
-        let grievance = match replies.iter().find(is_failure) {
-            Some(reply) => Some(Grievance::Error(reply.as_deref().and_then(error_in).map(str::to_owned))),
+        let grievance = match Grievance::of_replies(&replies) {
+            Some(error) => Some(error),
             None if self.locked_since.lock().unwrap().is_some_and(|since| since < sent) => {
                 Some(Grievance::ServedDespiteLock)
             }

@@ -8,12 +8,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::counters;
 use super::excuses::Excuse;
 use super::features::Feature;
 use super::plan::Plan;
 use super::site::{Form, KeyChange, Site};
 use super::tracking::Cache;
+use super::{counters, messages};
 use crate::checker::Violation;
 use crate::model::{Environment, Model, Workload};
 use crate::support::rng::SeededRng;
@@ -231,6 +231,7 @@ impl Clients {
                 Feature::BusyKeys => clients.count(client),
                 Feature::Listings => clients.list(client),
                 Feature::Invalidations => clients.track(client),
+                Feature::Messages => _ = clients.tasks.spawn(messages::run(client.site, client.rng, client.stop)),
                 _ => {}
             }
         }
