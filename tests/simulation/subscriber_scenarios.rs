@@ -98,7 +98,7 @@ async fn publish_amid(seed: u64, ways: usize, fault: impl AsyncFn(&TestCluster, 
         for name in &names {
             let got: Vec<usize> = payloads.iter().filter_map(|it| it.strip_prefix(name)?.parse().ok()).collect();
             let count = if is_closed { got.len() } else { MESSAGES };
-            assert_eq!(got, Vec::from_iter(0..count), "seed {seed}, publisher {name}");
+            assert_eq!(got, (0..count).collect::<Vec<_>>(), "seed {seed}, publisher {name}");
         }
         closed += usize::from(is_closed);
     }
