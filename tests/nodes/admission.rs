@@ -314,7 +314,7 @@ fn a_pause_and_its_end_hold_at_all_nodes() {
         // A program may send the pause to each node.
         assert_eq!(cluster.node(1).client().ask(&["CLIENT", "PAUSE", "600000", scope]), Reply::ok());
         assert_eq!(cluster.node(2).client().ask(&["CLIENT", "UNPAUSE"]), Reply::ok());
-        assert_eq!(clients.each_mut().map(|client| client.reply()), [0; 3].map(Reply::Integer));
+        assert_eq!(clients.each_mut().map(RawClient::reply), [0; 3].map(Reply::Integer));
     }
 }
 
