@@ -24,6 +24,8 @@ const FULL_PERCENT: usize = 88;
 const FULL_LOOKS: u32 = 12;
 /// Loaded values may fill the whole memory of a node for fewer than so many looks.
 const LOADED_LOOKS: u32 = 20;
+/// A node that evicts stays above this percentage of its limit.
+const AT_LIMIT_PERCENT: usize = 99;
 /// At rest, no node is above this percentage of its limit.
 const REST_PERCENT: usize = 103;
 /// The pages have one size, so a cache that is written to keeps their number. It may shrink to this percentage, and by so
@@ -95,12 +97,24 @@ fn is_filled_by_loads(process: &ClusterNode) -> bool {
 
 /// Whether the keys that cannot move to the disk nearly fill a node that counts toward write quorums.
 fn is_full(process: &ClusterNode) -> bool {
+    process.replica().is_disk_well() && 100 * immovable_bytes(process) > FULL_PERCENT * process.local().memory.limit()
+}
+
+/// Whether a node is at its limit although all its pages can move to the disk. A page then takes only the memory of
+/// its key, so any other write rightly displaces many of them.
+fn is_filled_without_values(process: &ClusterNode) -> bool {
+    let limit = process.local().memory.limit();
+    room_on_disk(process) > limit && 100 * immovable_bytes(process) > AT_LIMIT_PERCENT * limit
+}
+
+fn immovable_bytes(process: &ClusterNode) -> usize {
     let store = &process.replica().store;
-    let memory = &process.local().memory;
-    let cold = store.cold();
-    let room = if cold.has_failed() { 0 } else { cold.bytes_max().saturating_sub(cold.bytes()) };
-    let bytes = key_bytes(process).saturating_sub(cold.loaded_bytes() + store.movable_bytes().min(room));
-    process.replica().is_disk_well() && 100 * bytes > FULL_PERCENT * memory.limit()
+    key_bytes(process).saturating_sub(store.cold().loaded_bytes() + store.movable_bytes().min(room_on_disk(process)))
+}
+
+fn room_on_disk(process: &ClusterNode) -> usize {
+    let cold = process.replica().store.cold();
+    if cold.has_failed() { 0 } else { cold.bytes_max().saturating_sub(cold.bytes()) }
 }
 
 /// Returns the most pages that the cache has had since the operator has last had a reason to shrink it.
@@ -118,6 +132,9 @@ fn check_cache(site: &Site, nodes: &[(usize, ClusterNode)], most_pages: usize) -
     let excuses = site.excuses.at(&(now - SHRINKING_TIME..=now));
     if [Excuse::ChangeOfMembers, Excuse::ChangeOfRules, Excuse::Lock].iter().any(|excuse| excuses.contains(excuse)) {
         return 0;
+    }
+    if nodes.iter().any(|(_, process)| is_filled_without_values(process)) {
+        return pages;
     }
     if pages + DISPLACED_PAGES < most_pages * KEPT_PERCENT / 100 {
         site.fail(format!("far more is evicted than was written:\n{pages} of {most_pages} pages are left"));

@@ -277,3 +277,10 @@ fn a_leave_whose_proposer_dies_takes_no_later_change_by_surprise() {
 fn the_first_messages_of_a_restarted_node_reach_all_others() {
     assert_holds("SyncAlways,Events,RollingRestart,Isolation,Messages", 138..139);
 }
+
+#[test]
+fn a_node_that_small_keys_fill_evicts_cold_pages_for_other_writes() {
+    let features = "FiveNodes,WritesToAll,MemoryLimit,EvictsVolatileKeys,ColdValues,Leave,Crash,Hang,SlowNode,\
+        PowerCutOfOne,Cache,SmallKeys,Indexes,Invalidations";
+    assert_holds(features, 891_170_047..891_170_048);
+}
