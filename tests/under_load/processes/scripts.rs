@@ -290,9 +290,14 @@ fn the_count_of_subscribers_is_right_after_restarts_and_broken_links() {
     assert_eq!(receivers(&cluster), Some((1, 0)));
     let (links, mut late) = (cluster.links.as_ref().unwrap(), cluster.node(1).client());
     links.cut(0, 1);
+    wait_until("both links are down", || {
+        (0..2).all(|node| cluster.node(node).info("peers_up").as_deref() == Some("1"))
+    });
     ask(&mut late, "SSUBSCRIBE news");
     drop(subscribers);
     links.heal();
+    // The counts come from messages, and one that meets a link which is still down closes the subscriber.
+    cluster.wait_all_ready();
     wait_until("the changes are counted", || receivers(&cluster) == Some((0, 1)));
 }
 
