@@ -139,8 +139,8 @@ def check_full_nodes(nodes: list[Node], state: Path) -> None:
         for node in nodes:
             operator = stack.enter_context(redis.Redis(HOST, node.port, socket_timeout=PATIENCE_SECONDS))
             limit = operator.execute_command("CONFIG GET", "maxclients")["maxclients"]
-            stack.callback(operator.config_set, "maxclients", limit)
-            operator.config_set("maxclients", 1)
+            stack.callback(operator.config_set, "maxclients", limit, "LOCAL")
+            operator.config_set("maxclients", 1, "LOCAL")
         client.sendall(b"BLPOP failover:empty 3.5\r\n")
         require(client.recv(100) == b"*-1\r\n", "HAProxy has cut a client of a full node")
 

@@ -286,14 +286,17 @@ fn a_pause_of_writes_holds_only_transactions_and_scripts_that_may_write() {
 
 #[test]
 fn a_blocked_reader_is_served_during_a_pause_of_writes() {
-    let mut cluster = Cluster::start(&Layout::of(3));
+    let cluster = Cluster::start(&Layout { has_proxies: true, ..Layout::of(3) });
     let mut reader = cluster.node(0).client();
     reader.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]);
     reader.send(command(&["XREAD", "BLOCK", "0", "STREAMS", "s", "0"]));
     wait_until("it waits", || cluster.node(0).info("blocked_clients").as_deref() == Some("1"));
-    // A node that starts during a pause does not have it.
-    cluster.kill(1);
-    cluster.spawn(1);
+    // A node without a majority ends only its own pause.
+    let links = cluster.links.as_ref().unwrap();
+    links.cut(1, 0);
+    links.cut(1, 2);
+    assert!(cluster.node(1).client().ask(&["CLIENT", "UNPAUSE"]).is_error("NOQUORUM"));
+    links.heal();
     cluster.wait_all_ready();
     cluster.node(1).client().ask(&["XADD", "s", "*", "f", "v"]);
     assert!(matches!(reader.reply(), Reply::Array(_)));

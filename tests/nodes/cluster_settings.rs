@@ -1,4 +1,4 @@
-//! `ringkv set` for the settings that CONFIG SET changes on one node, with real nodes that are absent, restart and join.
+//! `ringkv set` for the settings that CONFIG SET changes, with real nodes that are absent, restart and join.
 
 use std::fs;
 
@@ -55,11 +55,11 @@ fn a_setting_reaches_absent_and_future_nodes_and_outlasts_a_restart_of_all() {
 }
 
 #[test]
-fn config_set_still_changes_one_node_and_status_names_the_difference() {
+fn config_set_local_changes_one_node_and_status_names_the_difference() {
     let (_data, cluster) = start(2);
     let port = cluster.ports[0];
     run(port, "set timeout=900").unwrap();
-    assert_eq!(cluster.node(1).client().ask(&["CONFIG", "SET", "timeout", "800"]), Reply::ok());
+    assert_eq!(cluster.node(1).client().ask(&["CONFIG", "SET", "timeout", "800", "LOCAL"]), Reply::ok());
     run(port, "set databases=4").unwrap();
     assert!(status(port).contains("warning: timeout differs (800 at node-2; 900 at node-1)"), "{}", status(port));
     run(port, "set timeout=900").unwrap();
@@ -87,11 +87,11 @@ fn config_set_saves_the_policy_once_a_node_has_peers() {
         second.client().ask(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "timeout", "900"]),
         Reply::ok()
     );
-    assert_eq!([policy(cluster.node(0)), value(cluster.node(0), "timeout")], ["allkeys-lru", "700"]);
+    assert_eq!([policy(cluster.node(0)), value(cluster.node(0), "timeout")], ["allkeys-lru", "900"]);
     drop(second);
     cluster.kill(0);
     cluster.spawn(0);
-    assert_eq!(policy(cluster.node(0)), "allkeys-lru");
+    assert_eq!([policy(cluster.node(0)), value(cluster.node(0), "timeout")], ["allkeys-lru", "700"]);
 }
 
 #[test]

@@ -358,7 +358,7 @@ fn systemd_is_told_of_the_start_and_the_stop() {
 fn only_a_user_with_config_get_sees_the_values_of_settings() {
     let cluster = start(3);
     let mut client = cluster.node(2).client();
-    assert_eq!(client.ask(&["CONFIG", "SET", "timeout", "900"]), Reply::ok());
+    assert_eq!(client.ask(&["CONFIG", "SET", "timeout", "900", "LOCAL"]), Reply::ok());
     assert_eq!(client.ask(&["ACL", "SETUSER", "app", "on", ">sesame", "+info"]), Reply::ok());
     assert!(client.ask(&["INFO", "settings"]).text().contains("setting_timeout:900"));
     assert_eq!(client.ask(&["AUTH", "app", "sesame"]), Reply::ok());

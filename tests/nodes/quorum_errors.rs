@@ -120,7 +120,7 @@ fn a_connection_follows_the_setting_unless_it_has_chosen() {
     assert_eq!(replies(&cluster, "QUORUM ERRORS close;QUORUM READ 1;INCR a"), [Reply::ok(), Reply::ok()]);
     let mut client = cluster.node(0).client();
     assert!(client.ask(&["INCR", "a"]).is_error("NOQUORUM"));
-    assert_eq!(client.ask(&["CONFIG", "SET", "quorum-errors", "close"]), Reply::ok());
+    assert_eq!(client.ask(&["CONFIG", "SET", "quorum-errors", "close", "LOCAL"]), Reply::ok());
     client.send("INCR a\r\n");
     assert_eq!(client.replies_until_end().unwrap(), []);
     let told = replies(&cluster, "QUORUM ERRORS reply;INCR a;RESET;INCR a");

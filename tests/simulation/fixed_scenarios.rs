@@ -56,6 +56,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         crate::watch_scenarios::scenario_of,
         crate::exec_scenarios::scenario_of,
         crate::rule_scenarios::scenario_of,
+        crate::table_scenarios::scenario_of,
     ];
     if let Some(scenario) = finders.iter().find_map(|scenario_of| scenario_of(rule)) {
         return Some(std::panic::catch_unwind(scenario).map_err(|_| "an assertion of its scenario".to_owned()));

@@ -65,6 +65,7 @@ mod strict_scenarios;
 mod subscriber_scenarios;
 #[path = "../support/mod.rs"]
 mod support;
+mod table_scenarios;
 mod theme;
 mod tombstone_scenarios;
 mod unsynced_transactions;

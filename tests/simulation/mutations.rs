@@ -82,6 +82,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::GapIsPassedOver
         | Mutation::LastNumberIsNotSent
         | Mutation::CutOffNodeKeepsSubscribers
+        | Mutation::TurnLearnsNothing
+        | Mutation::TurnTakesEarlierTime
+        | Mutation::LapsedTurnSucceeds
+        | Mutation::MinorityChangesTable
         | Mutation::RestoreDropsRules => &[],
         Mutation::SeparateNodeIsMerged => &["members with directories"],
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction while"],
@@ -272,7 +276,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::IndexIgnoresSwitch
         | Mutation::ShardsAreNotFiltered
         | Mutation::FailedSearcherIsLeftOut
-        | Mutation::DefinitionsChangeAtOnce
+        | Mutation::TurnsOverlap
         | Mutation::SearchSeesPartOfTransaction
         | Mutation::ExpiredDocumentStays => &["model of searches"],
         Mutation::ListedIntentIsDropped | Mutation::SyncingNodeEndsIntent => &["disks and transfers across power cuts"],

@@ -529,8 +529,16 @@ mutations! {
     FailedSearcherIsLeftOut,
     /// A refresh does not read the documents that are due.
     ExpiredDocumentStays,
-    /// A node takes no turn to change the definitions of indexes.
-    DefinitionsChangeAtOnce,
+    /// A node grants several turns to change a shared table at once.
+    TurnsOverlap,
+    /// A node edits a shared table without the changes that the witnesses of its turn have.
+    TurnLearnsNothing,
+    /// A turn may take an earlier time than the one before it.
+    TurnTakesEarlierTime,
+    /// A change is acknowledged although its turn may have lapsed.
+    LapsedTurnSucceeds,
+    /// W witnesses are enough for a turn, even if they are no majority of the members.
+    MinorityChangesTable,
     /// A continuous backup reads only the keys that were reported before its moment.
     NoNamesAfterMark,
     /// It forgets the names that were reported after the moment, once it has read their keys.

@@ -102,7 +102,7 @@ pub use messages::server::LinkReport;
 pub use messages::server::claimed_keys::{ClaimedKeys, KeyHash};
 pub use messages::server::{
     BarrierRequest, ClaimRequest, ClientsRequest, FollowRequest, PaceReport, Place, QueueEntry, RelayRequest,
-    ScriptRequest, ServerRequest, SlowCause, TrackingRequest, WaitQueueRequest,
+    ScriptRequest, ServerRequest, SlowCause, TrackingRequest, TurnRequest, TurnStep, WaitQueueRequest,
 };
 pub use messages::slot_changes::{KeyStates, SlotAnswer, SlotQuestion};
 pub use messages::slot_overview::{SlotContent, SlotOverview};

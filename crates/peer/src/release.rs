@@ -22,7 +22,10 @@
 //! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
 //!   (`coordinator/batch/counted_reads.rs`).
 //! * It knows no numbers of messages, so none has one while it is left (`coordinator/cluster/publish/numbering.rs`).
-//! * It knows no `RCLIENTS PAUSE`, so a pause stays at one node while it is left (`command/admin/client/control.rs`).
+//! * It passes on the unsaved entries of the settings, but does not apply them. So CONFIG SET and CLIENT PAUSE do not reach it,
+//!   except for the classes of events, which it is sent by `RNOTIFY` (`command/admin/config/config_set.rs`).
+//! * It knows neither `RTURN` nor `RUSERS GET`, so it counts as granting each turn, and is only offered a table in place
+//!   of being asked for it (`coordinator/cluster/table_change.rs`, `node/shared_table/mod.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).
@@ -39,6 +42,7 @@
 //! It also sends some forms that this release reads, but never makes:
 //!
 //! * `RSUMS` without `KEYED`, for the flush markers of the reply (`peer/messages/request.rs`).
+//! * `RSEARCH` with a step of a turn (`command/services/search/messages.rs`).
 //! * `RRELAY` with a message for subscribers (`peer/messages/server/mod.rs`).
 //! * Ids of captures that begin with `untagged-` (`command/services/capture/naming.rs`).
 //! * `RHOLD`, `RPLACE`, `RTAKE` and `RSETTLE`, the steps of a RENAME (`command/data/key/rename/previous_release.rs`).

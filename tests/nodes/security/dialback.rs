@@ -57,18 +57,19 @@ fn the_password_of_a_restricted_user_makes_nobody_a_node() {
     let mut admin = connect(&cluster);
     assert_eq!(admin.ask(&["AUTH", "sesame"]), Reply::ok());
     assert!(matches!(handshake(&cluster, Some("sesame")).1, Reply::Array(_)));
-    assert_eq!(admin.ask(&["ACL", "SETUSER", "default", "-flushall"]), Reply::ok());
+    cluster.spawn(1);
+    wait_until("the change", || admin.ask(&["ACL", "SETUSER", "default", "-flushall"]) == Reply::ok());
     assert!(handshake(&cluster, Some("sesame")).1.is_error("NOPERM the dialback has failed"));
 }
 
 #[test]
 fn a_member_of_an_earlier_release_confirms_no_connection() {
-    let mut cluster = Cluster::configure(Layout::of(2));
+    let mut cluster = Cluster::start(&Layout::of(2));
+    assert_eq!(connect(&cluster).ask(&["CONFIG", "SET", "requirepass", "sesame"]), Reply::ok());
+    cluster.kill(1);
     let _earlier = FakePeer::listen(cluster.ports[1], |stream, _| {
         let mut node = RawClient::from_stream(stream).unwrap();
         while node.try_reply().is_ok() && node.try_send(EARLIER_REPLY).is_ok() {}
     });
-    cluster.spawn(0);
-    assert_eq!(connect(&cluster).ask(&["CONFIG", "SET", "requirepass", "sesame"]), Reply::ok());
     assert!(handshake(&cluster, None).1.is_error("NOPERM the dialback has failed"));
 }

@@ -53,7 +53,7 @@ fn a_change_holds_for_the_connections_of_other_nodes_when_it_is_confirmed() {
 
 #[test]
 fn a_restarted_node_knows_the_users_at_its_first_request() {
-    let mut cluster = Cluster::start(&layout(2));
+    let mut cluster = Cluster::start(&layout(3));
     cluster.kill(1);
     let mut admin = connect(&cluster, 0);
     ok(&mut admin, "ACL SETUSER app on >sesame +ping");
@@ -92,7 +92,7 @@ fn users_and_deletions_survive_restarts_without_a_password_being_written_down() 
     let data = tempfile::tempdir().unwrap();
     let server =
         format!("dir = \"{}\"\n[[users]]\nname = \"filed\"\nrules = \"on >sesame (+get ~*)\"", data.path().display());
-    let mut cluster = Cluster::start(&Layout { server, ..layout(2) });
+    let mut cluster = Cluster::start(&Layout { server, ..layout(3) });
     assert_eq!(ask(&mut log_in(&cluster, 1, "filed"), "GET k"), Reply::Null);
     let mut admin = connect(&cluster, 0);
     ok(&mut admin, "CONFIG SET slowlog-log-slower-than 0");
@@ -106,6 +106,7 @@ fn users_and_deletions_survive_restarts_without_a_password_being_written_down() 
     cluster.kill(1);
     assert_eq!(ask(&mut connect(&cluster, 0), "ACL DELUSER gone filed"), Reply::Integer(2));
     cluster.kill(0);
+    cluster.kill(2);
     cluster.spawn(1);
     let mut stale = log_in(&cluster, 1, "gone");
     cluster.spawn(0);
@@ -120,8 +121,14 @@ fn users_and_deletions_survive_restarts_without_a_password_being_written_down() 
     let text = fs::read_to_string(&file).unwrap();
     assert!(!text.contains("sesame") && !cluster.node(0).log().contains("sesame"));
 
+    cluster.spawn(2);
+    cluster.wait_all_ready();
     fs::create_dir(data.path().join("node-1/users.new")).unwrap();
-    assert!(ask(&mut connect(&cluster, 1), "ACL SETUSER unsaved").text().contains("node-1 replied 'ERR cannot save"));
+    ok(&mut connect(&cluster, 1), "ACL SETUSER saved-by-two on >sesame");
+    log_in(&cluster, 0, "saved-by-two");
+    cluster.kill(2);
+    let unsaved = ask(&mut connect(&cluster, 1), "ACL SETUSER saved-by-one").text();
+    assert!(unsaved.starts_with("INDETERMINATE") && unsaved.contains("node-1: ERR cannot save"), "{unsaved}");
     cluster.kill(0);
     fs::write(file, text.trim_end()).unwrap();
     assert!(failed_start(&mut cluster).contains("users: it is damaged"));

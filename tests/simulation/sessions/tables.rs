@@ -89,8 +89,7 @@ impl Changes {
             }
         }
         for (entry, content) in ENTRIES.into_iter().zip(&contents) {
-            // A library is acknowledged on W disks, and a user on the nodes that can be reached.
-            let is_kept = theme.is_healthy() || theme.disks.is_some() && matches!(entry, Entry::Library(_));
+            let is_kept = theme.is_healthy() || theme.disks.is_some();
             if is_kept && !self.explain(entry, content.as_ref()) {
                 return Err(format!("an acknowledged change is lost:\n{entry:?} is {content:?}"));
             }

@@ -31,7 +31,7 @@ use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Quorum;
-use ringkv_base::version::Version;
+use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::NodeCommunicator;
 use ringkv_store::{Lookup, StoredRecord};
 
@@ -41,6 +41,7 @@ use crate::replica::{HintStatus, Patience, Replica, Silence};
 use cluster::idle_nodes::IdleNodes;
 use cluster::relayed_questions::RelayedQuestions;
 use cluster::sent_numbers::SentNumbers;
+use cluster::turns::Turns;
 use ledger::delivered::Delivered;
 use ledger::peer_floors::PeerFloors;
 use operation::Completion;
@@ -60,6 +61,7 @@ pub use cluster::publish::PendingPublish;
 pub use cluster::publish::numbering::Numbering;
 pub use cluster::publish::{Incomplete, SlowNodes};
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
+pub use cluster::table_change::TableChange;
 pub use deadline::Deadline;
 pub use due_events::DueEvents;
 pub use error::QuorumError;
@@ -112,6 +114,8 @@ pub struct ConsistentHashingKvStore {
     /// How many messages for subscribers this node has had for each other one.
     sent_numbers: SentNumbers,
     relayed_questions: RelayedQuestions,
+    /// The turns in which nodes change the tables that they share.
+    pub turns: Turns,
     indeterminate_keys: IndeterminateKeys,
     /// The updates of this node's clients that have no final result yet.
     open_updates: Mutex<InFlightWrites>,
@@ -144,6 +148,7 @@ impl ConsistentHashingKvStore {
             idle_nodes: IdleNodes::new(config.nodes.len()),
             sent_numbers: SentNumbers::new(config.nodes.len()),
             relayed_questions: RelayedQuestions::default(),
+            turns: Turns::new(Hlc::first_of(replica.wall.now())),
             indeterminate_keys: IndeterminateKeys::default(),
             open_updates: Mutex::default(),
             peer_floors: PeerFloors::default(),

@@ -62,7 +62,7 @@ const CONFIG: &[CommandSpec] = &[
         CommandId::ConfigSet,
         "config|set",
         -4,
-        "Changes settings of this node, all of those given or none.",
+        "Changes settings of all nodes, all of those given or none.",
     )
     .documented(Group::Server, "2.0.0", "O(N), N being the number of settings")
     .flags(LOADING_STALE.union(Flags::ADMIN).union(Flags::NOSCRIPT))

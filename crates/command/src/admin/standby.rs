@@ -233,11 +233,7 @@ async fn store(server: &Server, values: Values, needed: Needed) -> Result<(), St
     let began = Instant::now();
     loop {
         let published = sharing.publish(0).await;
-        let is_enough = needed == Needed::Nobody
-            || are_quorums(server, |node| match node == replica.number {
-                true => published.saved.is_ok(),
-                false => published.peers.iter().any(|(peer, result)| *peer == node && result.is_ok()),
-            });
+        let is_enough = needed == Needed::Nobody || are_quorums(server, |node| sharing.is_saved_at(&published, node));
         match sharing.error_of(published) {
             None if is_enough => return Ok(()),
             None => return Err(TOO_FEW.to_owned()),

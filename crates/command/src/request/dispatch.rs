@@ -429,14 +429,14 @@ impl Context<'_> {
         use CommandId as Id;
         match spec.id {
             Id::AclCat => acl::commands::categories(self),
-            Id::AclDelUser => acl::commands::delete_users(self),
+            Id::AclDelUser => acl::edits::delete_users(self),
             Id::AclDryRun => acl::commands::dry_run(self),
             Id::AclGenPass => acl::commands::generate_password(self),
             Id::AclGetUser => acl::commands::get_user(self),
             Id::AclList => acl::commands::list(self),
             Id::AclLog => acl::commands::log(self),
             Id::AclSave => acl::commands::save(self),
-            Id::AclSetUser => acl::commands::set_user(self),
+            Id::AclSetUser => acl::edits::set_user(self),
             Id::AclUsers => acl::commands::users(self),
             Id::AclWhoAmI => acl::commands::who_am_i(self),
             Id::BgRewriteAof => persistence::rewrite_log(self),

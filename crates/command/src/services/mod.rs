@@ -7,5 +7,6 @@ pub(super) mod notifications;
 pub(super) mod pubsub;
 pub(super) mod scripting;
 pub(super) mod search;
+pub(super) mod table_change;
 pub(crate) mod tags;
 pub(super) mod transaction;

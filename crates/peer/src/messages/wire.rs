@@ -8,7 +8,7 @@ use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 60] = [
+pub(super) const NAMES: [&str; 61] = [
     "RSET",
     "RSETS",
     "RAGAIN",
@@ -57,6 +57,7 @@ pub(super) const NAMES: [&str; 60] = [
     "RBARRIER",
     "RCLAIM",
     "RFOLLOW",
+    "RTURN",
     "RUSERS",
     "RFUNCTIONS",
     "RINDEXES",

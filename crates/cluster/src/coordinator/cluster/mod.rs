@@ -1,4 +1,4 @@
-//! Commands about the whole cluster: SCAN, RANDOMKEY, DBSIZE, FLUSHALL, WAIT and PUBLISH.
+//! Commands about the whole cluster: SCAN, RANDOMKEY, DBSIZE, FLUSHALL, WAIT, PUBLISH, and changes of shared tables.
 
 pub(super) mod all_nodes;
 mod cluster_wide;
@@ -12,5 +12,7 @@ pub(super) mod relayed_questions;
 mod scan;
 pub(super) mod scan_pages;
 pub(super) mod sent_numbers;
+pub(super) mod table_change;
+pub(super) mod turns;
 mod wait;
 pub(super) mod written_slots;

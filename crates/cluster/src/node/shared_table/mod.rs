@@ -1,11 +1,12 @@
 //! Keeps a table equal on all nodes: the users, the libraries of functions, the definitions of indexes, the settings of the cluster, or that of events.
 //!
-//! Every node needs all of such a table without a quorum, so it cannot be kept in keys. Its changes can be merged in any
-//! order and any number of times, so it is enough that each one reaches each node at some time. The node that makes a change
+//! Every node needs all of such a table without a quorum, so it cannot be kept in keys. Commands change it by quorum, one after
+//! the other (`coordinator/cluster/table_change.rs`), and each change has a higher version than those before it. So changes can be
+//! merged in any order and any number of times, and it is enough that each one reaches each node at some time. The node that makes a change
 //! *publishes* it to the linked nodes. Every node also offers what it knows to each process of a peer until that has
 //! confirmed it, which covers lost messages, cut links, restarts and new members. While nothing changes, nothing is sent.
 //!
-//! A table has its own request and file. Its commands decide from a [`Published`] what a client is told.
+//! A table has its own request and file.
 
 mod confirmations;
 
@@ -15,7 +16,8 @@ use std::time::Duration;
 
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::{self, BoxedFuture};
-use ringkv_peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
+use ringkv_base::version::Hlc;
+use ringkv_peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply, Release};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -25,6 +27,8 @@ use confirmations::Confirmations;
 
 /// How often changes are offered to peers that have not confirmed them.
 pub const OFFER_INTERVAL: Duration = Duration::from_millis(250);
+/// How the error of a peer begins that has taken an offer, but could not save it.
+pub const CANNOT_SAVE: &str = "ERR cannot save";
 /// How long to wait after a table could not be saved.
 const SAVE_RETRY: Duration = Duration::from_secs(10);
 
@@ -39,7 +43,22 @@ pub trait SharedTable: Send + Sync {
     /// The request that offers a peer at least the changes after the generation `since`.
     fn request(&self, since: u64) -> PeerMessage;
 
-    /// Takes a peer's reply. Returns a second request, if the peer needs one to have all that was offered.
+    /// The request whose reply has the changes that this node lacks. By default, an offer has such a reply.
+    fn question(&self) -> PeerMessage {
+        self.request(0)
+    }
+
+    /// The time of the newest change, if changes have the versions of their turns.
+    fn newest(&self) -> Hlc {
+        Hlc::default()
+    }
+
+    /// Whether a node that is not in sync may witness a change. It may have lost the table together with its keys.
+    fn counts_syncing_nodes(&self) -> bool {
+        false
+    }
+
+    /// Takes a peer's reply to an offer or a question. Returns a second request, if the peer needs one to have all that was offered.
     ///
     /// # Errors
     /// The reply does not confirm the offer. By default, only `OK` does.
@@ -79,6 +98,15 @@ pub struct Published {
     pub peers: Vec<Outcome>,
 }
 
+impl Published {
+    /// The same for a change that a majority has saved, so that it is enough if the others have it in memory.
+    pub(crate) fn without_failed_saves(mut self) -> Self {
+        self.peers
+            .retain(|(_, result)| !matches!(result, Err(Unconfirmed::Refused(why)) if why.starts_with(CANNOT_SAVE)));
+        Self { saved: Ok(()), ..self }
+    }
+}
+
 /// A table, and the links over which it is shared.
 pub struct Sharing<'a> {
     /// This node's copy of the table.
@@ -105,6 +133,28 @@ impl Sharing<'_> {
         })
     }
 
+    /// Whether `node`, which may be this one, has saved a change.
+    #[must_use]
+    pub fn is_saved_at(&self, published: &Published, node: NodeNumber) -> bool {
+        if node == self.replica.number {
+            return published.saved.is_ok();
+        }
+        published.peers.iter().any(|(peer, result)| *peer == node && result.is_ok())
+    }
+
+    /// Why one of the nodes has not saved a change.
+    pub(crate) fn failure(&self, Published { saved, peers }: &Published) -> Option<String> {
+        let name = |node| self.replica.topology.name(node);
+        match saved {
+            Err(error) => {
+                Some(format!("{}: cannot save the {}: {error}", name(self.replica.number), self.table.name()))
+            }
+            Ok(()) => {
+                peers.iter().find_map(|(node, result)| Some(format!("{}: {}", name(*node), result.as_ref().err()?)))
+            }
+        }
+    }
+
     /// The error for a client, unless this node and all that are still linked have stored its change.
     #[must_use]
     pub fn error_of(&self, Published { saved, peers }: Published) -> Option<String> {
@@ -121,15 +171,19 @@ impl Sharing<'_> {
         failure.map(|failure| format!("ERR the change is in effect here and will be retried, but {failure}"))
     }
 
-    /// Makes an offer to the peers that answer in time, for a table that learns from their replies what it has missed.
-    /// Returns those that have replied.
+    /// Learns what this node has missed from the peers that answer in time. Returns those that have replied.
     #[must_use]
     pub fn catch_up(&self) -> BoxedFuture<'_, Vec<NodeNumber>> {
-        Box::pin(async move {
-            let alive = self.linked().filter(|&node| self.peers.health(node) == Health::Alive);
-            let offers = alive.map(|node| (node, 0)).collect();
-            self.offer(offers).await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect()
-        })
+        Box::pin(self.learn(self.linked().filter(|&node| self.peers.health(node) == Health::Alive)))
+    }
+
+    /// Learns the changes that these peers have. Returns those that have replied.
+    pub(crate) fn learn(&self, nodes: impl Iterator<Item = NodeNumber>) -> impl Future<Output = Vec<NodeNumber>> {
+        let question = |node| {
+            if self.replica.peer_has(node, Release::V0_7) { self.table.question() } else { self.table.request(0) }
+        };
+        let outcomes = self.ask(nodes.map(|node| (node, question(node))).collect());
+        async { outcomes.await.into_iter().filter(|(_, result)| result.is_ok()).map(|(node, _)| node).collect() }
     }
 
     /// Saves and passes on all changes, until the future is dropped.
@@ -176,13 +230,18 @@ impl Sharing<'_> {
     /// Offers each of these peers the changes after a generation. That takes two round trips at most: if the second reply
     /// shows that the peer lacks more, these are changes from after the first request.
     pub async fn offer(&self, offers: Vec<(NodeNumber, u64)>) -> Vec<Outcome> {
-        let send = |(node, since)| (node, self.peers.exchange(node, self.table.request(since).repeatable()));
-        let first: Vec<_> = offers.into_iter().map(send).collect();
+        self.ask(offers.into_iter().map(|(node, since)| (node, self.table.request(since))).collect()).await
+    }
+
+    /// Sends each of these peers its request, and a second one if its reply calls for that.
+    async fn ask(&self, requests: Vec<(NodeNumber, PeerMessage)>) -> Vec<Outcome> {
+        let send = |(node, request): (_, PeerMessage)| (node, self.peers.exchange(node, request.repeatable()));
+        let first: Vec<_> = requests.into_iter().map(send).collect();
         let mut second = Vec::new();
         let mut outcomes = Vec::new();
         for (node, exchange) in first {
             match self.receive(exchange).await {
-                Ok(Some(request)) => second.push((node, self.peers.exchange(node, request.repeatable()))),
+                Ok(Some(request)) => second.push(send((node, request))),
                 result => outcomes.push((node, result.map(drop))),
             }
         }

@@ -1,11 +1,9 @@
-//! The subcommands of ACL.
+//! The subcommands of ACL that change no user.
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
 use ring::rand::{SecureRandom, SystemRandom};
 use ringkv_base::codec::reply;
-use ringkv_base::config::Secret;
-use ringkv_base::version::Version;
 
 use crate::catalog::spec::Categories;
 use crate::catalog::table;
@@ -14,12 +12,10 @@ use crate::integer::parse_i64;
 use crate::request::context::{Context, Flow};
 
 use super::command_rules::commands_in;
-use super::former_password::{is_secret_a_password, retire};
 use super::permissions::Denial;
-use super::rule::{RuleSource, hex, is_word, join_selectors};
+use super::replication;
+use super::rule::hex;
 use super::selector::Selector;
-use super::user::Passwords;
-use super::{DEFAULT_USER, replication};
 
 /// ACL WHOAMI: the user that the connection acts for.
 pub(crate) fn who_am_i(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -75,82 +71,6 @@ fn write_selector(out: &mut Vec<u8>, selector: &Selector) {
         reply::bulk(out, name.as_bytes());
         reply::bulk(out, &rules.join(&b' '));
     }
-}
-
-/// ACL SETUSER: creates or changes a user by all of the rules, or by none.
-pub(crate) fn set_user(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let name = context.request.arg(2);
-    if !is_word(name) {
-        return Err(CommandError::text("ERR Usernames can't contain spaces or null characters"));
-    }
-    let rules = join_selectors(context.request.args().skip(3))
-        .map_err(|word| quoting("Unmatched parenthesis in acl selector starting at", word, "."))?;
-    let source = RuleSource::Operator(context.server.users().pubsub_default());
-    let generation = context.server.users().generation();
-    let may_retire_secret = name == DEFAULT_USER && is_secret_a_password(context.server);
-    context.server.users().change(name, new_version(context), |mut user| {
-        for rule in &rules {
-            user.apply(rule, source)
-                .map_err(|error| quoting("Error in ACL SETUSER modifier", rule, &format!(": {error}")))?;
-        }
-        Ok(Some(user))
-    })?;
-    if !may_retire_secret {
-        return Ok(replication::publish(context.server, generation, b"+OK\r\n".to_vec()));
-    }
-    let added = rules.iter().rev().find_map(|rule| Secret::parse(str::from_utf8(rule.strip_prefix(b">")?).ok()?).ok());
-    let stored = replication::until_stored(context.server, generation);
-    let retired = retire(context.server, added);
-    Ok(Flow::task(async move {
-        let error = stored.await.or(retired.await);
-        error.map_or_else(|| "+OK\r\n".into(), |error| reply::encoded_error(&error))
-    }))
-}
-
-/// ACL DELUSER: deletes users, which closes their connections, and replies how many there were.
-pub(crate) fn delete_users(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let (users, names) = (context.server.users(), || context.request.args().skip(2));
-    if names().any(|name| name == DEFAULT_USER) {
-        return Err(CommandError::text("ERR The 'default' user cannot be removed"));
-    }
-    let (generation, mut count, mut success) = (users.generation(), 0, Vec::new());
-    for name in names().filter(|name| users.contains(name)) {
-        users.change(name, new_version(context), |_| Ok(None))?;
-        count += 1;
-    }
-    reply::integer(&mut success, count);
-    Ok(replication::publish(context.server, generation, success))
-}
-
-/// Makes `password` the only one of `default` on all nodes. The future ends with the error for the client, if there is one.
-pub(crate) fn share_password(
-    context: &Context<'_>,
-    password: Option<&Secret>,
-) -> impl Future<Output = Option<String>> + use<> {
-    let (users, passwords) = (context.server.users(), Passwords::of_requirepass(password));
-    // An empty password must not override one that is configured later, and the hash of the cluster's secret must not be shown.
-    let is_configured = password == context.server.settings.requirepass.as_ref()
-        && users.is_requirepass(&passwords)
-        && (password.is_none() || password == context.server.replica.config.secret.as_ref());
-    let stored = replication::until_stored(context.server, users.generation());
-    let may_retire_secret = is_secret_a_password(context.server);
-    let changed = users.change(DEFAULT_USER, new_version(context), |mut user| {
-        (user.passwords, user.uses_requirepass) = (passwords, is_configured);
-        Ok(Some(user))
-    });
-    let retired = may_retire_secret.then(|| retire(context.server, password.cloned()));
-    async move {
-        match (changed, retired) {
-            (Ok(()), None) => stored.await,
-            (Ok(()), Some(retired)) => stored.await.or(retired.await),
-            (Err(error), _) => Some(format!("{error}; the password has not changed")),
-        }
-    }
-}
-
-fn new_version(context: &Context<'_>) -> Version {
-    let replica = &context.server.replica;
-    Version::new(replica.clock.tick(context.now), replica.number, replica.incarnation())
 }
 
 /// ACL SAVE. Every change is saved anyway, so this only confirms it.
@@ -235,6 +155,6 @@ fn write_array(out: &mut Vec<u8>, elements: impl Iterator<Item = impl AsRef<[u8]
 }
 
 /// An error with a client's word in quotes.
-fn quoting(before: &str, word: &[u8], after: &str) -> CommandError {
+pub(super) fn quoting(before: &str, word: &[u8], after: &str) -> CommandError {
     CommandError::text(format!("ERR {before} '{}'{after}", String::from_utf8_lossy(word).replace(['\r', '\n'], " ")))
 }

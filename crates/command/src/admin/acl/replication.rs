@@ -1,7 +1,6 @@
 //! The users as a table that all nodes share (`node/shared_table`).
 //!
-//! A change is acknowledged once this node and all linked ones have saved it, however few these are. The reply to a handshake
-//! has all changes, too, so a link is never up before its node knows the users of the other end.
+//! The reply to a handshake has all changes, so a link is never up before its node knows the users of the other end.
 
 use std::io;
 use std::sync::Arc;
@@ -9,15 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::util::task::{self, BoxedFuture};
+use ringkv_base::version::Hlc;
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
-use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
-use ringkv_peer::{PeerMessage, ServerRequest, UserDirectory};
+use ringkv_cluster::node::shared_table::{CANNOT_SAVE, SharedTable, Sharing, Unconfirmed};
+use ringkv_peer::{PeerMessage, PeerReply, ServerRequest, UserDirectory};
 use tokio::sync::watch;
 
 use crate::errors::CommandError;
-use crate::request::context::Flow;
+use crate::request::context::{Context, Flow};
 use crate::server::Server;
 
+use super::user::hash;
 use super::users::Users;
 
 impl SharedTable for Users {
@@ -33,6 +34,22 @@ impl SharedTable for Users {
         ServerRequest::Users(&self.changes_since(since)).into()
     }
 
+    fn question(&self) -> PeerMessage {
+        ServerRequest::GetUsers(&hash(&self.changes())).into()
+    }
+
+    fn newest(&self) -> Hlc {
+        self.newest_version().hlc()
+    }
+
+    fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
+        match reply {
+            PeerReply::Ok => Ok(None),
+            PeerReply::Text(changes) if self.merge(&changes).is_ok() => Ok(None),
+            _ => Err(Unconfirmed::Malformed),
+        }
+    }
+
     fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
         task::boxed(async move { self.save().await })
     }
@@ -42,29 +59,13 @@ fn sharing<'a>(coordinator: &'a ConsistentHashingKvStore, users: &'a Arc<Users>)
     Sharing { table: users.clone(), replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
-/// Replies with `success` once this node and all linked ones have stored the changes after `generation`.
-pub(super) fn publish(server: &Server, generation: u64, success: Vec<u8>) -> Flow {
-    let stored = until_stored(server, generation);
-    Flow::task(async move { stored.await.map_or(success.into(), |error| reply::encoded_error(&error)) })
-}
-
-/// The wait of [`publish`]. It ends with the error for the client, if there is one.
-pub(super) fn until_stored(server: &Server, generation: u64) -> impl Future<Output = Option<String>> + use<> {
-    let coordinator = Arc::clone(&server.coordinator);
-    let users = Arc::clone(server.users());
-    async move {
-        let sharing = sharing(&coordinator, &users);
-        sharing.error_of(sharing.publish(generation).await)
-    }
-}
-
 /// Replies `OK` once the changes are in the node's directory.
 pub(super) fn save(server: &Server) -> Flow {
     let users = Arc::clone(server.users());
     Flow::task(async move {
         match users.save().await {
             Ok(()) => Bytes::from_static(b"+OK\r\n"),
-            Err(error) => reply::encoded_error(&format!("ERR cannot save the users: {error}")),
+            Err(error) => reply::encoded_error(&format!("{CANNOT_SAVE} the users: {error}")),
         }
     })
 }
@@ -73,6 +74,12 @@ pub(super) fn save(server: &Server) -> Flow {
 pub(crate) fn serve_peer(server: &Server, changes: &[u8]) -> Result<Flow, CommandError> {
     server.users().merge(changes).map_err(|why| CommandError::text(format!("ERR {why}")))?;
     Ok(save(server))
+}
+
+/// RUSERS GET: replies with all changes, unless the peer has the same ones.
+pub(crate) fn show_to_peer(context: &mut Context<'_>, digest: &[u8]) -> Flow {
+    let changes = context.server.users().changes();
+    if hash(&changes) == digest { context.ok() } else { context.bulk(changes) }
 }
 
 /// Acts on the changes of the users, from the end of their loading until it is dropped.

@@ -10,10 +10,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Acl, "acl", -2, "Groups the commands on users.")
         .documented(Group::Server, "6.0.0", "That of the subcommand")
         .subcommands(SUBCOMMANDS),
-    CommandSpec::new(CommandId::RUsers, "rusers", 2, "Merges changes of users.")
+    CommandSpec::new(CommandId::RUsers, "rusers", -2, "Merges or returns changes of users.")
         .documented(Group::Internal, "0.2.0", "O(N) for N changes")
         .flags(Flags::INTERNAL)
-        .arguments(&[Argument::string("changes")]),
+        .arguments(&[Argument::word("get", "GET").optional(), Argument::string("changes")]),
 ];
 
 const SUBCOMMANDS: &[CommandSpec] = &[

@@ -64,8 +64,9 @@ fn nodes_agree_whatever_the_order_of_their_messages_and_their_clocks() {
     for seed in 0..30 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (nodes, mut messages) = ([(); 3].map(|()| Users::new(None)), Vec::new());
-        for _ in 0..20 {
-            let (node, name, time) = (random.u16(..3), [random.u8(b'a'..=b'c')], random.u64(..10));
+        for step in 0..20 {
+            // No two turns of a node have the same time.
+            let (node, name, time) = (random.u16(..3), [random.u8(b'a'..=b'c')], 20 * random.u64(..10) + step);
             let users = &nodes[usize::from(node)];
             users
                 .change(&name, version(time, node), |user| Ok(random.bool().then(|| randomized(user, &mut random))))
@@ -95,6 +96,17 @@ fn a_change_of_permissions_leaves_each_node_its_requirepass() {
     assert!(user.accepts(&hash(b"sesame")) && !user.accepts(&hash(b"sesam")));
     assert_eq!(user.shown_rules().join(&b' '), b"on #(hidden) ~* &* +@all -flushall");
     assert_eq!(closed.changes(), open.changes());
+}
+
+#[test]
+fn a_renewed_deletion_outranks_a_change_that_has_missed_it() {
+    let (users, rival) = (Users::new(None), Users::new(None));
+    users.change(b"u", version(1, 0), |_| Ok(None)).unwrap();
+    rival.change(b"u", version(2, 1), |user| Ok(Some(user))).unwrap();
+    users.renew(b"u", version(3, 0));
+    users.renew(b"unknown", version(3, 0));
+    rival.merge(&users.changes()).unwrap();
+    assert_eq!(rival.deleted(), [(b"u".to_vec(), 3)]);
 }
 
 #[test]

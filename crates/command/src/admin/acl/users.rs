@@ -13,7 +13,7 @@ use ringkv_base::config::{AclPubsubDefault, ClusterConfig, Secret};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::task;
-use ringkv_base::version::Version;
+use ringkv_base::version::{VERSION_TEXT_BYTES, Version};
 use ringkv_peer::UserDirectory;
 use tokio::sync::{Notify, watch};
 
@@ -276,7 +276,30 @@ impl Users {
         self.put(&mut state, DEFAULT_USER, Some(user));
     }
 
-    /// Replaces a user by what `edit` makes of it, with a version of at least `version`.
+    /// The version of the latest change.
+    pub(super) fn newest_version(&self) -> Version {
+        self.state.lock().changes.values().map(|change| change.version).max().unwrap_or_default()
+    }
+
+    /// The names of the users that ACL DELUSER has deleted, each with the time of that change.
+    pub(crate) fn deleted(&self) -> Vec<(Vec<u8>, u64)> {
+        let state = self.state.lock();
+        let deletions = state.changes.iter().filter(|(name, _)| !state.accounts.contains_key(*name));
+        deletions.map(|(name, change)| (name.clone(), change.version.hlc().0)).collect()
+    }
+
+    /// Gives the latest change of a name a new version, for a reply that relies on it and changes nothing. That change
+    /// may have reached too few nodes, and a later one that has missed it would bring back what it has removed.
+    pub(super) fn renew(&self, name: &[u8], version: Version) {
+        let mut state = self.state.lock();
+        let Some(change) = state.changes.get_mut(name).filter(|change| change.version < version) else { return };
+        change.version = version;
+        change.line[..VERSION_TEXT_BYTES].copy_from_slice(&version.to_text());
+        change.generation = self.generation.fetch_add(1, Ordering::AcqRel) + 1;
+        self.shared_generation.send_replace(change.generation);
+    }
+
+    /// Replaces a user by what `edit` makes of it, unless a change with a higher version has overruled that.
     pub(super) fn change(
         &self,
         name: &[u8],
@@ -287,9 +310,10 @@ impl Users {
         let new = || User::new(RuleSource::Operator(state.pubsub_default));
         let user = edit(state.accounts.get(name).map_or_else(new, |account| account.user.clone()))?;
         let previous = state.changes.get(name);
-        let hlc = previous.map_or(version.hlc(), |previous| previous.version.hlc().next().max(version.hlc()));
-        let change =
-            UserChange { version: Version::new(hlc, version.node(), version.incarnation()), name: name.to_vec(), user };
+        if previous.is_some_and(|previous| previous.version > version) {
+            return Ok(());
+        }
+        let change = UserChange { version, name: name.to_vec(), user };
         let growth = change.encode().len().saturating_sub(previous.map_or(0, |previous| previous.line.len()));
         let bytes = || state.changes.values().map(|change| change.line.len()).sum::<usize>();
         if change.user.is_some() && growth > 0 && bytes() + growth > CHANGES_BYTES_MAX {

@@ -6,7 +6,6 @@
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use redis_protocol::resp3::types::VerbatimStringFormat;
@@ -20,7 +19,6 @@ use crate::request::deferred::{DeferredContext, infallible};
 use crate::services::blocking::Unblock;
 
 use super::filter::{Filter, Purpose};
-use super::pause::PauseScope;
 use super::registry::{Client, ClientInfo};
 use super::view::{kill_at_others, lines_of_others};
 
@@ -113,7 +111,7 @@ pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }))
 }
 
-/// RCLIENTS: this node's part of a subcommand of CLIENT that a peer has got.
+/// RCLIENTS: this node's part of a CLIENT LIST, KILL or UNBLOCK that a peer has got.
 pub(crate) fn serve_peer(context: &mut Context<'_>, request: ClientsRequest<'_>) -> Result<Flow, CommandError> {
     match request {
         ClientsRequest::List(args) => {
@@ -127,15 +125,6 @@ pub(crate) fn serve_peer(context: &mut Context<'_>, request: ClientsRequest<'_>)
         ClientsRequest::Kill(args) => {
             let killed = kill_all(context, &select(context, ClientView::Single, &args, Purpose::Kill)?);
             reply::count(&mut context.batch.out, killed.count);
-        }
-        ClientsRequest::Pause { millis, only_writes } => {
-            let scope = if only_writes { PauseScope::Write } else { PauseScope::All };
-            context.server.pause.begin(scope, Duration::from_millis(millis));
-            reply::ok(&mut context.batch.out);
-        }
-        ClientsRequest::Unpause => {
-            context.server.pause.end();
-            reply::ok(&mut context.batch.out);
         }
     }
     Ok(Flow::Next)

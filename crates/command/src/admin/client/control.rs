@@ -7,9 +7,9 @@ use std::time::Duration;
 use ringkv_base::codec::reply;
 use ringkv_base::config::QuorumErrors;
 use ringkv_base::topology::Quorum;
-use ringkv_cluster::coordinator::AllNodes;
-use ringkv_peer::{ClientsRequest, PeerRequest, Release, ServerRequest};
+use ringkv_peer::ClientsRequest;
 
+use crate::admin::config::cluster_settings;
 use crate::catalog::frame::{integer, map};
 use crate::errors::CommandError;
 use crate::integer::parse_i64;
@@ -19,6 +19,7 @@ use crate::services::blocking::Unblock;
 use crate::services::pubsub::output::write_messages;
 
 use super::pause::PauseScope;
+use super::shared_pause;
 use super::state::ReplyMode;
 use super::view::{count_at, other_owner};
 
@@ -60,28 +61,27 @@ pub(crate) fn pause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     };
     let timeout = parse_i64(request.arg(2)).ok_or(CommandError::TimeoutNotAnInteger)?;
     let timeout = u64::try_from(timeout).map_err(|_| CommandError::TimeoutNegative)?;
+    if context.server.replica.topology.members().len() > 1 {
+        return Ok(share_pause(Some((scope, timeout))));
+    }
     context.server.pause.begin(scope, Duration::from_millis(timeout));
-    Ok(pass_on(context, ClientsRequest::Pause { millis: timeout, only_writes: scope == PauseScope::Write }))
+    Ok(context.ok())
 }
 
-/// CLIENT UNPAUSE: ends the pause at all nodes.
+/// CLIENT UNPAUSE: ends the pause at all nodes. This node ends its own even without a quorum, so that it can be looked into.
 pub(crate) fn unpause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.pause.end();
-    Ok(pass_on(context, ClientsRequest::Unpause))
+    Ok(if context.server.replica.topology.members().len() > 1 { share_pause(None) } else { context.ok() })
 }
 
-/// Replies OK once all other nodes that are not down have served `request`.
-fn pass_on(context: &mut Context<'_>, request: ClientsRequest<'static>) -> Flow {
-    let replica = &context.server.replica;
-    if replica.topology.members().len() == 1 || !replica.all_have(Release::V0_7) {
-        return context.ok();
-    }
+/// Pauses all nodes with this scope and for so many milliseconds, or ends their pause. Replies once that is in force.
+fn share_pause(pause: Option<(PauseScope, u64)>) -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
-            let request = PeerRequest::Server(ServerRequest::Clients(request));
-            match AllNodes(&server.coordinator).ask(&request).await {
-                Ok(_) => reply::ok(&mut batch.out),
-                Err(error) => reply::error(&mut batch.out, &error.to_string()),
+            let entry = || vec![shared_pause::entry(server, pause)];
+            match cluster_settings::change(&server.coordinator, &server.runtime_config.of_cluster, entry).await {
+                Ok(()) => reply::ok(&mut batch.out),
+                Err(error) => batch.push_encoded(&error),
             }
         })
     })

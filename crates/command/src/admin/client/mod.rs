@@ -19,6 +19,7 @@ pub(crate) mod redirect;
 pub(crate) mod registry;
 pub(crate) mod remote_tracking;
 pub(crate) mod share;
+pub(in crate::admin) mod shared_pause;
 pub(crate) mod specs;
 pub(crate) mod state;
 pub(crate) mod tracked_commands;

@@ -1,6 +1,6 @@
-//! Settings for all nodes: CLUSTER SET enters them into the shared table, and each node puts that table in force.
+//! Settings for all nodes: CLUSTER SET and CONFIG SET enter them into the shared table, and each node puts that table in force.
 //!
-//! A node applies an entry once, when it learns it or starts. So CONFIG SET still changes one node, until that restarts or
+//! A node applies an entry once, when it learns it or starts. So CONFIG SET with LOCAL changes one node, until that restarts or
 //! the setting is set for all again. One task applies all entries, which keeps them in order.
 
 use std::collections::BTreeMap;
@@ -13,19 +13,22 @@ use ringkv_base::health::settings::{OF_CLUSTER_FIELD, REFUSAL_PREFIX, SAFEGUARDS
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::ConsistentHashingKvStore;
-use ringkv_cluster::node::shared_table::{SharedTable, Sharing};
+use ringkv_cluster::node::shared_table::{CANNOT_SAVE, SharedTable, Sharing};
 use ringkv_cluster::replica::FanOut;
 use ringkv_peer::{PeerReply, ServerRequest};
 
 use super::settings_change::{MemoryChange, SettingsChange};
-use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable};
+use super::settings_table::{Applied, Entry, SettingsFileError, SettingsTable, in_force};
 use super::settings_trial::Trial;
 use super::{eviction_policy, live_settings, safeguards};
+use crate::admin::client::shared_pause;
 use crate::admin::{backup_state, lock_keeper, shared_tables};
 use crate::errors::CommandError;
+use crate::request::batch::quorum_errors::EncodedReply;
 use crate::request::context::{Context, Flow};
 use crate::server::Server;
 use crate::services::notifications;
+use crate::services::table_change::change_table;
 
 const OK: Bytes = Bytes::from_static(b"+OK\r\n");
 const IGNORED: &str = "it was started with --ignore-cluster-settings";
@@ -49,17 +52,28 @@ pub(in crate::admin) fn set(
     trial.check()?;
     let coordinator = Arc::clone(&server.coordinator);
     let table = Arc::clone(&server.runtime_config.of_cluster);
-    Ok(async move {
-        let replica = &coordinator.replica;
-        // CONFIG SET changes the classes of events on all nodes as well, and the later change has to count.
+    let values = assignments.into_iter().map(|Assignment { setting, value }| (setting.key.to_owned(), value)).collect();
+    Ok(async move { change(&coordinator, &table, || values).await.map_or_else(|error| error.bytes, |()| OK) })
+}
+
+/// Enters the `values` into the table once that has all earlier changes, and ends when they are in force at all linked nodes.
+pub(in crate::admin) async fn change(
+    coordinator: &ConsistentHashingKvStore,
+    table: &Arc<SettingsTable>,
+    values: impl FnOnce() -> Vec<(String, Option<String>)>,
+) -> Result<(), EncodedReply> {
+    let replica = &coordinator.replica;
+    let changed = change_table(coordinator, table.clone(), |_| {
+        // The classes of events may have been changed outside this table, and the later change has to count.
         let (events_changed_at, _) = coordinator.node.subscriptions.events.latest();
-        let now_ms = replica.clock.tick(replica.wall.now()).wall().0.max(events_changed_at.saturating_add(1));
-        table.assign(assignments, replica.number, now_ms);
-        let sharing = sharing(&coordinator, &table);
-        let published = sharing.publish(0).await;
-        table.until_applied().await;
-        sharing.error_of(published).map_or(OK, |error| reply::encoded_error(&error))
-    })
+        let now_ms = replica.next_id().hlc().wall().0.max(events_changed_at.saturating_add(1));
+        table.insert(values(), replica.number, now_ms);
+        Ok(())
+    });
+    let changed = changed.await;
+    table.until_applied().await;
+    drop(table.applying.lock().await);
+    changed
 }
 
 /// RSETTINGS: merges the table of a peer, or replies to its [`Trial`] with this node's loss, or with OK.
@@ -78,7 +92,7 @@ pub(crate) fn serve_peer(server: &Server, json: &[u8]) -> Result<Flow, CommandEr
         table.until_applied().await;
         match table.persist().await {
             Ok(()) => OK,
-            Err(error) => reply::encoded_error(&format!("ERR cannot save the settings: {error}")),
+            Err(error) => reply::encoded_error(&format!("{CANNOT_SAVE} the settings: {error}")),
         }
     }))
 }
@@ -173,11 +187,13 @@ pub fn replicate_settings(server: Arc<Server>) -> BoxedFuture<'static> {
         let keep_applying = async {
             let mut generations = table.generations();
             loop {
+                let applying = table.applying.lock().await;
                 if let Some(memory) = apply_new_entries(&server, server.started_at.0)
                     && !memory.run_aside().await
                 {
                     tracing::error!("the memory settings were not changed; restart this node");
                 }
+                drop(applying);
                 generations.changed().await.expect("the table has the sender");
             }
         };
@@ -195,8 +211,9 @@ pub fn replicate_settings(server: Arc<Server>) -> BoxedFuture<'static> {
 pub(in crate::admin) fn info_fields(server: &Server, with_values: bool) -> Vec<(String, String)> {
     let config = live_settings::current(server);
     let applied = server.runtime_config.of_cluster.applied.borrow();
-    let of_cluster = applied.entries.iter().filter(|(key, entry)| entry.value.is_some() && !backup_state::owns(key));
-    let of_cluster: Vec<&str> = of_cluster.map(|(key, _)| key.as_str()).collect();
+    let mut of_cluster = in_force(applied.entries.clone());
+    of_cluster.retain(|key, entry| entry.value.is_some() && !backup_state::owns(key) && key != shared_pause::KEY);
+    let of_cluster: Vec<String> = of_cluster.into_keys().collect();
     let compared = Setting::all().filter(|setting| with_values && !setting.is_of_machine && !setting.names.is_empty());
     let mut fields = vec![(OF_CLUSTER_FIELD.to_owned(), of_cluster.join(" "))];
     fields.extend(compared.map(|setting| (format!("{VALUE_PREFIX}{}", setting.key), setting.show(&config))));
@@ -217,11 +234,12 @@ pub(in crate::admin) fn sharing<'a>(
 fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
     let table = &server.runtime_config.of_cluster;
     let (generation, entries) = table.snapshot();
-    let before = table.applied.borrow().entries.clone();
+    let before = in_force(table.applied.borrow().entries.clone());
+    let now = in_force(entries.clone());
     let mut refusals = table.applied.borrow().refusals.clone();
     let known = Setting::all().filter(|setting| setting.is_mutable() && setting.effect != Effect::Password);
     let (ignored, used): (Vec<_>, Vec<_>) = known
-        .filter_map(|setting| Some((setting, entries.get(setting.key)?)))
+        .filter_map(|setting| Some((setting, now.get(setting.key)?)))
         .filter(|(setting, entry)| before.get(setting.key) != Some(entry))
         .partition(|(setting, entry)| {
             server.settings.ignores_cluster_value(setting) && entry.value.is_some() && entry.changed_at <= earlier_ms
@@ -249,6 +267,7 @@ fn apply_new_entries(server: &Server, earlier_ms: u64) -> Option<MemoryChange> {
         }
     }
     lock_keeper::follow_table(server, &entries);
+    shared_pause::follow_table(server, &before, &now);
     table.applied.send_replace(Applied { generation, entries, refusals });
     memory
 }

@@ -1,76 +1,135 @@
-//! CONFIG SET, which changes several settings of a running node at once or none of them, and CONFIG REWRITE.
+//! CONFIG SET, which changes several settings at once or none of them, and CONFIG REWRITE.
 //!
-//! A setting that must be equal on all nodes cannot be changed on one, nor can a setting that is used only when the node starts.
+//! Clients take the cluster for one server, so a value holds at all nodes. Only what belongs to a machine, such as a path, stays at
+//! the node that is asked, and so does all that is followed by LOCAL.
+//!
+//! A setting on which the members have to agree cannot be changed in this way, nor can a setting that is used only when the node starts.
 //! Such a setting may still be "set" to its current value, because scripts written for Redis begin with
 //! `CONFIG SET save ""`.
 
+use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::config::{Effect, Setting};
+use ringkv_base::config::{Effect, LoadedConfig, Setting};
+use ringkv_peer::Release;
 
 use crate::admin::acl;
 use crate::errors::CommandError;
+use crate::request::batch::RequestBatch;
+use crate::request::batch::quorum_errors::EncodedReply;
 use crate::request::context::{Context, Flow};
 use crate::request::deferred::{DeferredContext, infallible};
 use crate::server::Server;
 use crate::services::notifications;
 
-use super::settings_change::{SettingsChange, obstacle};
-use super::{config_get, eviction_policy, live_settings, settings_loss};
+use super::settings_change::{MemoryChange, SettingsChange, obstacle};
+use super::settings_table::unsaved;
+use super::{cluster_settings, config_get, live_settings, settings_loss};
 
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it for the whole cluster with CLUSTER SET or `ringkv set`";
+const NOT_LOCAL: &str = "all nodes have to have the same value: leave out LOCAL";
 const IMMUTABLE: &str = "can't set immutable config";
 const DUPLICATE: &str = "duplicate parameter";
 
-/// CONFIG SET: pairs of a setting and its new value.
+/// A valid value for a setting that can be changed.
+struct NewValue {
+    setting: &'static Setting,
+    /// The name of the setting as the client has written it.
+    name: Bytes,
+    value: Bytes,
+}
+
+/// CONFIG SET: pairs of a setting and its new value, and optionally LOCAL.
 pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<&[u8]> = context.request.args().skip(2).collect();
-    let (pairs, []) = words.as_chunks::<2>() else { return Err(CommandError::Syntax) };
+    let (pairs, is_local) = match words.as_chunks::<2>() {
+        (pairs, []) => (pairs, false),
+        (pairs, [last]) if last.eq_ignore_ascii_case(b"LOCAL") => (pairs, true),
+        _ => return Err(CommandError::Syntax),
+    };
     let server = context.server;
-    let mut change = SettingsChange::begin(server);
-    let effects = parse(server, pairs, &mut change)?;
-    let classes = change.has(Effect::Events).then_some(change.settings().server.notify_keyspace_events);
+    let (values, next) = try_out(server, pairs)?;
     let has_peers = server.replica.topology.members().len() > 1;
-    let policy = (has_peers && change.has(Effect::MemoryPolicy)).then_some(change.settings().cluster.maxmemory_policy);
-    // Any node serves any key, so a password at only one of them would protect nothing.
-    let shares_password = has_peers && change.take(Effect::Password);
-    let password = shares_password.then(|| change.settings().server.requirepass.clone());
-    let loss = settings_loss::of(server, &live_settings::current(server), change.settings());
-    let change_memory = change.apply().map_err(|why| {
-        let position = effects.iter().position(|&effect| effect == Some(Effect::Tls)).expect("only TLS can fail");
-        CommandError::setting_refused(pairs[position][0], why)
-    })?;
+    let (shared, own): (Vec<_>, Vec<_>) = values
+        .into_iter()
+        .partition(|new| has_peers && !new.setting.is_of_machine && (!is_local || must_be_equal(new)));
+    if is_local && let Some(new) = shared.first() {
+        return Err(CommandError::setting_refused(&new.name, NOT_LOCAL.to_owned()));
+    }
     // Redis takes such a value, and its CONFIG SET has no option that could confirm one.
-    if let Some(loss) = loss {
+    if let Some(loss) = settings_loss::of(server, &live_settings::current(server), &next) {
         tracing::warn!(client = %context.client.address, loss, "CONFIG SET has set a value that costs most keys or clients");
     }
-    let events_sent = classes.map(|classes| notifications::set_classes(context, classes));
-    let password_sent = password.map(|password| acl::commands::share_password(context, password.as_ref()));
-    if password_sent.is_none() && events_sent.is_none() && change_memory.is_none() && policy.is_none() {
-        return Ok(context.ok());
+    if !shared.is_empty() {
+        return Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+            infallible(async move {
+                match share(server, &shared, &next).await.and_then(|()| Ok(apply_here(server, &own)?)) {
+                    Ok(memory) => finish(memory, batch).await,
+                    Err(error) => batch.push_encoded(&error),
+                }
+            })
+        }));
     }
-    Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
-        infallible(async move {
-            let mut error = match password_sent {
-                Some(sent) => Box::pin(sent).await,
-                None => None,
-            };
-            if let Some(sent) = events_sent {
-                sent.await;
-            }
-            if let Some(change) = change_memory
-                && !change.run_aside().await
-            {
-                error = Some("ERR the memory settings were not changed; the log says why".to_owned());
-            } else if let Some(policy) = policy {
-                eviction_policy::share(server, policy).await;
-            }
-            match error {
-                Some(error) => reply::error(&mut batch.out, &error),
-                None => reply::ok(&mut batch.out),
-            }
-        })
-    }))
+    Ok(match apply_here(server, &own)? {
+        None => context.ok(),
+        memory => Flow::defer(move |DeferredContext { batch, .. }| infallible(finish(memory, batch))),
+    })
+}
+
+/// Any node serves any key, evicts it from all replicas, and publishes its events. So these settings cannot differ.
+fn must_be_equal(new: &NewValue) -> bool {
+    matches!(new.setting.effect, Effect::Password | Effect::MemoryPolicy | Effect::Events)
+}
+
+/// Gives all nodes these values, as they are in the `next` settings of this one.
+async fn share(server: &Server, values: &[NewValue], next: &LoadedConfig) -> Result<(), EncodedReply> {
+    let has = |effect| values.iter().any(|new| new.setting.effect == effect);
+    let entry = |setting: &Setting| match setting.effect {
+        Effect::Password => None,
+        // A node that starts must not evict by the policy of its configuration.
+        Effect::MemoryPolicy => Some((setting.key.to_owned(), Some(setting.show(next)))),
+        _ => Some((unsaved(setting.key), Some(setting.show(next)))),
+    };
+    let entries: Vec<_> = values.iter().filter_map(|new| entry(new.setting)).collect();
+    if !entries.is_empty() {
+        cluster_settings::change(&server.coordinator, &server.runtime_config.of_cluster, || entries).await?;
+    }
+    if has(Effect::Events) && !server.replica.all_have(Release::V0_7) {
+        notifications::publish_classes(server).await;
+    }
+    if has(Effect::Password) {
+        acl::edits::share_password(server, next.server.requirepass.clone()).await?;
+    }
+    Ok(())
+}
+
+/// Gives this node these values. Returns the rest of the change, if it has to look at many keys.
+fn apply_here(server: &Server, values: &[NewValue]) -> Result<Option<MemoryChange>, CommandError> {
+    let mut change = SettingsChange::begin(server);
+    for NewValue { setting, name, value } in values {
+        change.set(setting, value).map_err(|why| CommandError::setting_refused(name, why))?;
+    }
+    let classes = change.has(Effect::Events).then_some(change.settings().server.notify_keyspace_events);
+    let memory = change.apply().map_err(|why| refusal_of_tls(values, why))?;
+    if let Some(classes) = classes {
+        notifications::set_classes(server, classes);
+    }
+    Ok(memory)
+}
+
+/// Carries out the rest of a change, and replies.
+async fn finish(memory: Option<MemoryChange>, batch: &mut RequestBatch) {
+    if let Some(change) = memory
+        && !change.run_aside().await
+    {
+        return reply::error(&mut batch.out, "ERR the memory settings were not changed; the log says why");
+    }
+    reply::ok(&mut batch.out);
+}
+
+fn refusal_of_tls(values: &[NewValue], why: String) -> CommandError {
+    let new = values.iter().find(|new| new.setting.effect == Effect::Tls).expect("only TLS can fail");
+    CommandError::setting_refused(&new.name, why)
 }
 
 /// CONFIG REWRITE: always refused. cluster.toml is the same for all nodes and written by people, so no node writes it.
@@ -81,38 +140,43 @@ pub(crate) fn rewrite(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }
 }
 
-/// Puts the values of `pairs` into `change`. Returns the effect of each pair; `None` if it only repeats the current value.
-fn parse(
-    server: &Server,
-    pairs: &[[&[u8]; 2]],
-    change: &mut SettingsChange<'_>,
-) -> Result<Vec<Option<Effect>>, CommandError> {
+/// Checks that this node can use the values of `pairs`, and changes nothing. Returns those that do not merely repeat a
+/// value which cannot be changed, and the settings that the node would have with them.
+fn try_out(server: &Server, pairs: &[[&[u8]; 2]]) -> Result<(Vec<NewValue>, LoadedConfig), CommandError> {
+    let mut change = SettingsChange::begin(server);
     let shown = config_get::settings(server);
     let find = |[name, _]: &[&[u8]; 2]| {
         let found = shown.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
         found.ok_or_else(|| CommandError::unknown_setting(name))
     };
     let found = pairs.iter().map(find).collect::<Result<Vec<_>, _>>()?;
-    let mut effects = Vec::new();
+    let mut values = Vec::new();
     for (position, [written, value]) in pairs.iter().enumerate() {
         let failed = |why: String| CommandError::setting_refused(written, why);
         if found[..position].contains(&found[position]) {
             return Err(failed(DUPLICATE.to_owned()));
         }
         let (name, current) = found[position];
-        effects.push(parse_value(server, name, current.as_bytes(), value, change).map_err(failed)?);
+        if let Some(setting) = parse_value(server, name, current.as_bytes(), value, &mut change).map_err(failed)? {
+            values.push(NewValue {
+                setting,
+                name: Bytes::copy_from_slice(written),
+                value: Bytes::copy_from_slice(value),
+            });
+        }
     }
-    Ok(effects)
+    change.check().map_err(|why| refusal_of_tls(&values, why))?;
+    Ok((values, change.settings().clone()))
 }
 
-/// The same for the setting `name`, which has the value `current`.
+/// Puts `value` into `change`, for the setting `name`, which has the value `current`. `None` if there is nothing to change.
 fn parse_value(
     server: &Server,
     name: &str,
     current: &[u8],
     value: &[u8],
     change: &mut SettingsChange<'_>,
-) -> Result<Option<Effect>, String> {
+) -> Result<Option<&'static Setting>, String> {
     let setting = match Setting::all().find(|setting| setting.names.iter().any(|known| known == name)) {
         Some(setting) if setting.effect == Effect::Disk && value.eq_ignore_ascii_case(current) => return Ok(None),
         Some(setting) if is_mutable(server, setting) => setting,
@@ -121,7 +185,7 @@ fn parse_value(
         _ => return Err(IMMUTABLE.to_owned()),
     };
     change.set(setting, value)?;
-    Ok(Some(setting.effect))
+    Ok(Some(setting))
 }
 
 /// The lack of a directory has an error of its own.

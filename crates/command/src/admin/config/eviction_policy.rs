@@ -18,7 +18,7 @@ const KEY: &str = "maxmemory_policy";
 const VALIDITY_DIVISOR: u32 = 4;
 
 /// Gives `policy` to all nodes, and ends once the linked ones have replied. The table retries and logs what fails.
-pub(in crate::admin) async fn share(server: &Server, policy: MaxmemoryPolicy) {
+async fn share(server: &Server, policy: MaxmemoryPolicy) {
     let (replica, table) = (&server.replica, &server.runtime_config.of_cluster);
     let now_ms = replica.clock.tick(replica.wall.now()).wall().0;
     table.insert(vec![(KEY, Some(policy.to_string()))], replica.number, now_ms);

@@ -116,11 +116,6 @@ impl<'a> SettingsChange<'a> {
         self.effects.contains(&effect)
     }
 
-    /// The same, and leaves it to the caller to bring that effect about.
-    pub(in crate::admin) fn take(&mut self, effect: Effect) -> bool {
-        self.effects.extract_if(.., |other| *other == effect).count() > 0
-    }
-
     /// Fails as [`Self::apply`] would, and changes nothing.
     pub(in crate::admin) fn check(&self) -> Result<(), String> {
         let Some((_, config)) = self.tls() else { return Ok(()) };

@@ -1,7 +1,10 @@
-//! The values that `ringkv set` has given to all nodes, as a table that they share (`node/shared_table`).
+//! The values that `ringkv set` and CONFIG SET have given to all nodes, as a table that they share (`node/shared_table`).
 //!
 //! The latest change of each setting is kept for ever, also a reset, so changes may arrive in any order. A node keeps and
 //! passes on what it cannot use itself, such as the settings of a later release.
+//!
+//! As in Redis, CONFIG SET does not outlast a restart of the server, which here is that of all nodes. So its entries are *unsaved*:
+//! they have keys of their own, which the file leaves out. Of a setting's two entries, the later one counts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,18 +13,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringkv_base::config::Assignment;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::checksum::{self, Damaged};
 use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::task::{self, BoxedFuture};
-use ringkv_cluster::node::shared_table::SharedTable;
-use ringkv_peer::{PeerMessage, ServerRequest};
+use ringkv_cluster::node::shared_table::{SharedTable, Unconfirmed};
+use ringkv_peer::{PeerMessage, PeerReply, ServerRequest};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 const FILE: &str = "settings";
+/// How the key of an unsaved entry begins.
+const UNSAVED: &str = "unsaved.";
 const LABEL: &[u8] = b"ringkv settings 1 ";
 /// A table that would be longer is refused. All settings with their longest values take a tenth of it.
 const TABLE_BYTES_MAX: usize = 128 << 10;
@@ -47,6 +51,23 @@ pub(in crate::admin) struct Entry {
 
 /// The latest change of each setting, by its key.
 pub(in crate::admin) type Entries = BTreeMap<String, Entry>;
+
+/// The key of the unsaved entry for `key`.
+pub(in crate::admin) fn unsaved(key: &str) -> String {
+    format!("{UNSAVED}{key}")
+}
+
+/// The entries that count, by the keys of their settings.
+pub(in crate::admin) fn in_force(entries: Entries) -> Entries {
+    let mut latest = Entries::new();
+    for (key, entry) in entries {
+        let key = key.strip_prefix(UNSAVED).unwrap_or(&key);
+        if latest.get(key).is_none_or(|other| *other < entry) {
+            latest.insert(key.to_owned(), entry);
+        }
+    }
+    latest
+}
 
 /// How far the table is in force on this node.
 #[derive(Default, Debug)]
@@ -80,10 +101,12 @@ pub(in crate::admin) struct SettingsTable {
     /// Grows while `entries` is locked.
     generation: watch::Sender<u64>,
     pub(in crate::admin) applied: watch::Sender<Applied>,
+    /// Held while entries are put in force. That may go on after `applied` has them, if the node has to look at many keys.
+    pub(in crate::admin) applying: tokio::sync::Mutex<()>,
     settled: watch::Sender<Settled>,
     directory: OnceLock<Arc<dyn SmallFiles>>,
-    /// The generation that the file has. Locked while the file is written.
-    saved: Mutex<u64>,
+    /// The entries that the file has. Locked while the file is written.
+    saved: Mutex<Entries>,
 }
 
 impl SettingsTable {
@@ -95,28 +118,25 @@ impl SettingsTable {
             self.merge(json).map_err(io::Error::other)
         };
         read().map_err(|reason| SettingsFileError { path: directory.path().join(FILE), reason })?;
+        self.entries.lock().retain(|key, _| !key.starts_with(UNSAVED));
         let (generation, entries) = self.snapshot();
-        *self.saved.lock() = generation;
+        self.saved.lock().clone_from(&entries);
         self.settle(generation, entries);
         self.directory.get_or_init(|| directory);
         Ok(())
     }
 
     /// Makes a change at `node`. It outranks all that this node knows, even if `now_ms` is before their times.
-    pub(in crate::admin) fn assign(&self, assignments: Vec<Assignment>, node: NodeNumber, now_ms: u64) {
-        self.insert(
-            assignments.into_iter().map(|Assignment { setting, value }| (setting.key, value)).collect(),
-            node,
-            now_ms,
-        );
-    }
-
-    /// The same for any keys.
-    pub(in crate::admin) fn insert(&self, values: Vec<(&str, Option<String>)>, node: NodeNumber, now_ms: u64) {
+    pub(in crate::admin) fn insert(
+        &self,
+        values: Vec<(impl Into<String>, Option<String>)>,
+        node: NodeNumber,
+        now_ms: u64,
+    ) {
         let mut entries = self.entries.lock();
         let changed_at = entries.values().map(|entry| entry.changed_at.saturating_add(1)).fold(now_ms, u64::max);
         for (key, value) in values {
-            entries.insert(key.to_owned(), Entry { changed_at, node, value });
+            entries.insert(key.into(), Entry { changed_at, node, value });
         }
         self.generation.send_modify(|generation| *generation += 1);
     }
@@ -192,13 +212,11 @@ impl SettingsTable {
 
     fn save(&self, directory: &dyn SmallFiles) -> io::Result<()> {
         let mut saved = self.saved.lock();
-        let (generation, entries) = {
-            let settled = self.settled.borrow();
-            (settled.generation, settled.entries.clone())
-        };
-        if *saved != generation {
+        let mut entries = self.settled_entries();
+        entries.retain(|key, _| !key.starts_with(UNSAVED));
+        if *saved != entries {
             directory.replace_file(FILE, &checksum::prepend(LABEL, &encode(&entries)))?;
-            *saved = generation;
+            *saved = entries;
         }
         Ok(())
     }
@@ -215,6 +233,23 @@ impl SharedTable for SettingsTable {
 
     fn request(&self, _since: u64) -> PeerMessage {
         ServerRequest::Settings(&self.to_json()).into()
+    }
+
+    fn question(&self) -> PeerMessage {
+        ServerRequest::GetSettings.into()
+    }
+
+    /// Nodes may be unable to catch up until a setting has changed, such as `maxmemory`.
+    fn counts_syncing_nodes(&self) -> bool {
+        true
+    }
+
+    fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
+        match reply {
+            PeerReply::Ok => Ok(None),
+            PeerReply::Text(json) if self.merge(&json).is_ok() => Ok(None),
+            _ => Err(Unconfirmed::Malformed),
+        }
     }
 
     fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
@@ -246,7 +281,8 @@ mod tests {
 
     /// Changes `table` at this node and time, and returns what it would send.
     fn assign(table: &SettingsTable, [name, value]: [&str; 2], node: u16, now_ms: u64) -> Vec<u8> {
-        table.assign(vec![Assignment::parse(name, value).unwrap().unwrap()], NodeNumber(node), now_ms);
+        let change = if name == "reset" { (value, None) } else { (name, Some(value.to_owned())) };
+        table.insert(vec![change], NodeNumber(node), now_ms);
         encode(&table.snapshot().1)
     }
 
@@ -273,6 +309,25 @@ mod tests {
         let before = table.snapshot();
         table.merge(&earlier).unwrap();
         assert_eq!(table.snapshot(), before);
+    }
+
+    #[test]
+    fn an_unsaved_value_counts_until_a_later_change_and_is_left_out_of_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = Arc::new(directory.path().to_owned());
+        let table = SettingsTable::default();
+        for (key, value, after_restart) in
+            [("timeout", "1", "1"), (&unsaved("timeout"), "2", "1"), ("timeout", "3", "3")]
+        {
+            assign(&table, [key, value], 0, 5);
+            let (generation, entries) = table.snapshot();
+            assert_eq!(in_force(entries.clone())["timeout"].value.as_deref(), Some(value));
+            table.settle(generation, entries);
+            table.save(&*files).unwrap();
+            let restarted = SettingsTable::default();
+            restarted.load(files.clone()).unwrap();
+            assert_eq!(in_force(restarted.snapshot().1)["timeout"].value.as_deref(), Some(after_restart));
+        }
     }
 
     #[test]

@@ -161,12 +161,12 @@ fn clock_is_milliseconds_and_counter() {
     assert_eq!(clock(Hlc::first_of(UnixMs(1_700_000_000_123)).next()), "1700000000123-1");
 }
 
-#[test]
-fn the_words_of_scripts_are_escaped_and_shown_only_to_those_who_may_see_names() {
+#[tokio::test]
+async fn the_words_of_scripts_are_escaped_and_shown_only_to_those_who_may_see_names() {
     let mut bench = TestBench::single_node();
     bench.ask("EVAL \"return redis.error_reply(ARGV[1] .. ' is sold out')\" 0 item:\u{202e}7");
     bench.ask("GET");
-    bench.ask("ACL SETUSER watcher on nopass +info");
+    bench.ask_and_wait("ACL SETUSER watcher on nopass +info").await;
     for word in [r"item_\u{202e}7", "OTHER"] {
         let text = bench.ask("INFO errorstats activity");
         let codes = text.lines().filter_map(|line| line.strip_prefix("errorstat_")?.strip_suffix(":count=1"));

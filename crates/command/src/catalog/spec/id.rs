@@ -91,6 +91,6 @@ pub enum CommandId {
     RSets, RAgain, RGets, RBrief, RCheck, RValue, RTxn, RScript, RFunctions, RBarrier, RClaim, RFollow,
     RPublish, RSubs,
     RBlock, RUsers, RSettings, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,
-    RLedger, RLinks, RRelay, RRoom,
+    RLedger, RLinks, RRelay, RRoom, RTurn,
     RBacklog, RIndexes, RSearch,
 }

@@ -115,7 +115,13 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::IdleTime(key) => return objects::serve_idle_time(context, key),
         ServerRequest::Frequency(key) => return Ok(objects::serve_peer(context, key)),
         ServerRequest::Script(request) => return Ok(scripting::serve_peer(context, request)),
+        ServerRequest::Turn(request) => {
+            let reply = server.coordinator.turns.serve(request, server.replica.config.request_timeout());
+            reply.encode(&mut context.batch.out);
+            return Ok(Flow::Next);
+        }
         ServerRequest::Users(changes) => return acl::serve_peer(server, changes),
+        ServerRequest::GetUsers(digest) => return Ok(acl::show_to_peer(context, digest)),
         ServerRequest::Settings(json) => return cluster_settings::serve_peer(server, json),
         ServerRequest::GetSettings => return Ok(cluster_settings::show_to_peer(context)),
         ServerRequest::Functions(offer) => return scripting::functions::replication::serve_peer(server, offer),

@@ -170,6 +170,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RSettings, "rsettings", 2, "Merges the settings of the cluster.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("table")]),
+    command(CommandId::RTurn, "rturn", -3, "Takes a step of a turn to change a table that the nodes share.")
+        .documented(Group::Internal, "0.7.0", "O(N) where N is the number of nodes")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("step"), Argument::string("id"), Argument::integer("time").optional()]),
     command(CommandId::RBarrier, "rbarrier", 3, "Asks for or confirms the arrival of all that a node has sent.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::integer("number")]),
@@ -216,7 +220,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         Argument::string("kind-or-id"),
         Argument::string("argument").multiple(),
     ]),
-    command(CommandId::RClients, "rclients", -2, "Lists, closes or pauses the node's clients, for another node.")
+    command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),
     command(CommandId::RTrack, "rtrack", -2, "Watches the node for tracking clients, or reports changed keys.")

@@ -59,10 +59,13 @@ impl<T: Named> Entries<T> {
         version < self.flushed || self.changes.get(name).is_some_and(|(known, _)| *known >= version)
     }
 
-    /// Carries out an edit, with a version of at least `version` and above all that it has seen.
+    /// The version of the latest change or flush.
+    pub(crate) fn newest(&self) -> Version {
+        self.changes.values().map(|(version, _)| *version).fold(self.flushed, Version::max)
+    }
+
+    /// Carries out an edit, as far as no later one has overruled it.
     pub(crate) fn apply(&mut self, Edit { flushes, changes }: Edit<T>, version: Version) {
-        let newest = self.changes.values().map(|(version, _)| *version).fold(self.flushed, Version::max);
-        let version = Version::new(version.hlc().max(newest.hlc().next()), version.node(), version.incarnation());
         let change = |(name, entry): (String, Option<T>)| Change {
             name,
             version,

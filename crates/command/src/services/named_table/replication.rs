@@ -1,4 +1,4 @@
-//! How nodes make their tables equal. A change is acknowledged once W nodes have saved it.
+//! How nodes make their tables equal.
 //!
 //! Entries may be large, so a node offers only its versions. The peer replies with its own, and with the entries that the
 //! first node lacks. If it lacks some itself, a second request brings them. A node saves what it has learned before it replies.
@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use ringkv_base::codec::reply;
 use ringkv_base::util::task::{self, BoxedFuture};
-use ringkv_cluster::coordinator::{ConsistentHashingKvStore, QuorumError};
-use ringkv_cluster::node::shared_table::{Published, SharedTable, Sharing, Unconfirmed};
+use ringkv_base::version::Hlc;
+use ringkv_cluster::coordinator::ConsistentHashingKvStore;
+use ringkv_cluster::node::shared_table::{CANNOT_SAVE, SharedTable, Sharing, Unconfirmed};
 use ringkv_peer::{PeerMessage, PeerReply};
 use tokio::sync::watch;
 
@@ -19,6 +20,7 @@ use super::offer::{Named, Offer};
 use super::table::NamedTable;
 use crate::errors::CommandError;
 use crate::request::batch::quorum_errors::EncodedReply;
+use crate::services::table_change::change_table;
 
 impl<T: Named> SharedTable for NamedTable<T> {
     fn name(&self) -> &'static str {
@@ -31,6 +33,10 @@ impl<T: Named> SharedTable for NamedTable<T> {
 
     fn request(&self, _since: u64) -> PeerMessage {
         T::request(&self.read().offer(None).encode()).into()
+    }
+
+    fn newest(&self) -> Hlc {
+        self.read().newest().hlc()
     }
 
     fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
@@ -54,33 +60,13 @@ pub(crate) fn sharing<'a, T: Named>(
     Sharing { table: table.clone(), replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
-/// Carries out the edit that `decide` makes, and returns once all nodes that can be reached have stored it. These have to be W at least.
+/// Carries out the edit that `decide` makes of the latest entries, and returns once all nodes that can be reached have it.
 pub(crate) async fn change<T: Named>(
     table: &Arc<NamedTable<T>>,
     coordinator: &ConsistentHashingKvStore,
     decide: impl FnOnce(&Entries<T>) -> Result<Edit<T>, CommandError>,
 ) -> Result<(), EncodedReply> {
-    let replica = &coordinator.replica;
-    let sharing = sharing(table, coordinator);
-    let count = |nodes: usize| u16::try_from(nodes).unwrap_or(u16::MAX);
-    let needed = coordinator.quorum().write;
-    let reachable = count(1 + sharing.linked().count());
-    if reachable < needed {
-        return Err(QuorumError::TooFewForWrite { reachable, needed }.into());
-    }
-    let before = table.generation();
-    table.edit(decide, replica.next_id())?;
-    let Published { saved, peers } = sharing.publish(before).await;
-    let acks = count(usize::from(saved.is_ok()) + peers.iter().filter(|(_, result)| result.is_ok()).count());
-    if acks >= needed {
-        return Ok(());
-    }
-    let name = |node| replica.topology.name(node);
-    let reason = match saved {
-        Err(error) => Some(format!("{}: cannot save the {}: {error}", name(replica.number), T::PLURAL)),
-        Ok(()) => peers.into_iter().find_map(|(node, result)| Some(format!("{}: {}", name(node), result.err()?))),
-    };
-    Err(QuorumError::Indeterminate { acks, needed, reason }.into())
+    change_table(coordinator, table.clone(), |version| table.edit(decide, version)).await
 }
 
 /// Merges the offer of a peer at once. The future returns the reply, which is this node's offer, when the result is saved.
@@ -95,7 +81,7 @@ pub(crate) fn serve_peer<T: Named>(
         let mut out = Vec::new();
         match table.save().await {
             Ok(()) => reply::bulk(&mut out, &ours.encode()),
-            Err(error) => reply::error(&mut out, &format!("ERR cannot save the {}: {error}", T::PLURAL)),
+            Err(error) => reply::error(&mut out, &format!("{CANNOT_SAVE} the {}: {error}", T::PLURAL)),
         }
         out
     })

@@ -21,7 +21,7 @@ use crate::request::updates::{self, Motive, WriteWay, write_way};
 
 pub use named_keys::NamedKeys;
 pub use setting::start_notifications;
-pub(crate) use setting::{ask_for_classes, merge, set_classes, show_to_peer};
+pub(crate) use setting::{ask_for_classes, merge, publish_classes, set_classes, show_to_peer};
 
 impl Context<'_> {
     /// Whether this is a plain write that has events to publish.

@@ -1,7 +1,7 @@
 //! `notify-keyspace-events` as a table that all nodes share (`node/shared_table`), since any of them may carry out an update.
 //!
-//! CONFIG SET waits for the linked nodes, and succeeds whatever they reply. The setting has no file, so a change lasts as long
-//! as some node runs that knows it.
+//! In a cluster, a change comes with the settings. This table brings it to nodes of 0.6.0, and brings that of a single node to
+//! its first peers. It has no file, so a change lasts as long as some node runs that knows it.
 
 use std::sync::Arc;
 
@@ -39,14 +39,15 @@ fn sharing(coordinator: &ConsistentHashingKvStore) -> Sharing<'_> {
     Sharing { table, replica: &coordinator.replica, peers: &*coordinator.peers }
 }
 
-/// CONFIG SET: changes the classes. The future ends once the linked nodes have them.
-pub(crate) fn set_classes(context: &Context<'_>, classes: EventClasses) -> impl Future<Output = ()> + use<> {
-    let coordinator = Arc::clone(&context.server.coordinator);
-    let (changed_at, _) = coordinator.node.subscriptions.events.latest();
-    merge(&coordinator.node, context.now.0.max(changed_at.saturating_add(1)), classes);
-    async move {
-        sharing(&coordinator).publish(0).await;
-    }
+/// Changes the classes of a single node.
+pub(crate) fn set_classes(Server { node, replica, .. }: &Server, classes: EventClasses) {
+    let (changed_at, _) = node.subscriptions.events.latest();
+    merge(node, replica.wall.now().0.max(changed_at.saturating_add(1)), classes);
+}
+
+/// Ends once the linked nodes have replied to an offer of the classes.
+pub(crate) async fn publish_classes(server: &Server) {
+    sharing(&server.coordinator).publish(0).await;
 }
 
 /// RNOTIFY with the time 0, which no change has: replies with the time and the classes of the latest change.

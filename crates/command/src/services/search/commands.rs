@@ -10,12 +10,12 @@ use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Traits, Update};
-use ringkv_peer::UpdateResult;
+use ringkv_peer::{PeerReply, TurnRequest, TurnStep, UpdateResult};
 use ringkv_search::{Definition, DocumentFilter, Verb};
 
 use super::definitions::{UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
 use super::gathering::{Gathering, Unserved};
-use super::messages::{Failure, Order, Part, Request, Task};
+use super::messages::{Failure, FormerTurnStep, Order, Part, Request, Task};
 use super::searcher::parse;
 use super::searching::{Attempts, Caller, SEARCHES, find, wrong_part};
 use super::wire::Wire;
@@ -246,7 +246,15 @@ pub(crate) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber, request: &
             remote::start(indexes, peer, id, order);
             true
         }
-        Request::Turn(id, step) => indexes.turns.serve(&indexes.coordinator.replica, id, step),
+        Request::Turn(id, step) => {
+            let step = match step {
+                FormerTurnStep::Ask => TurnStep::Ask,
+                FormerTurnStep::Keep => TurnStep::Keep,
+                FormerTurnStep::End => TurnStep::End,
+            };
+            let request_timeout = context.server.replica.config.request_timeout();
+            indexes.coordinator.turns.serve(TurnRequest { id, step }, request_timeout) == PeerReply::Ok
+        }
         Request::Poll(id) => indexes.results.note_poll(id),
         Request::Outcome(id, piece, is_last) => indexes.results.take_piece(id, &piece, is_last),
     };

@@ -8,7 +8,6 @@ use ringkv_base::rdb::IndexDefinition;
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::Topology;
-use ringkv_base::util::task::boxed;
 use ringkv_cluster::coordinator::{ConsistentHashingKvStore, Deadline, QuorumError};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep;
@@ -20,7 +19,6 @@ use super::idle::IdleFollowers;
 use super::logs::Logs;
 use super::messages::{Answer, Question};
 use super::results::Results;
-use super::turns::Turns;
 use crate::errors::CommandError;
 use crate::request::batch::quorum_errors::EncodedReply;
 use crate::services::named_table::{self, Edit, NamedTable, sharing};
@@ -34,7 +32,6 @@ pub(crate) struct Indexes {
     /// The indexes by their names, and the generation of the definitions that they agree with.
     followed: Mutex<(u64, BTreeMap<String, Arc<Followed>>)>,
     pub(super) former_has_ended: Notify,
-    pub(super) turns: Turns,
     pub(super) logs: Logs,
     pub(super) idle: IdleFollowers,
     pub(super) reading: Semaphore,
@@ -57,7 +54,6 @@ impl Indexes {
 
             idle: IdleFollowers::default(),
             reading: Semaphore::new(READING_FOLLOWERS_MAX),
-            turns: Turns::default(),
             results: Results::default(),
             large_gathering: ().into(),
             cursors: Arc::default(),
@@ -97,11 +93,7 @@ impl Indexes {
         &self,
         decide: impl FnOnce(&Definitions) -> Result<Edit<Entry>, CommandError> + Send,
     ) -> Result<(), EncodedReply> {
-        let change = async {
-            self.catch_up_with_quorum().await?;
-            named_table::change(&self.definitions, &self.coordinator, decide).await
-        };
-        self.turns.run(&self.coordinator, boxed(change)).await
+        named_table::change(&self.definitions, &self.coordinator, decide).await
     }
 
     /// Drops all indexes, if there are any.
@@ -110,9 +102,7 @@ impl Indexes {
         if self.definitions.read().iter().next().is_none() {
             return Ok(());
         }
-        // It depends on no earlier change, and so needs no turn.
-        named_table::change(&self.definitions, &self.coordinator, |_| Ok(Edit { flushes: true, changes: Vec::new() }))
-            .await
+        self.change(|_| Ok(Edit { flushes: true, changes: Vec::new() })).await
     }
 
     /// The definitions of all indexes with their aliases, once this node has learned what it has missed.

@@ -20,14 +20,14 @@ pub(super) enum Request {
     Outcome(Version, Bytes, bool),
     /// The epoch of idle followers, and their ids and places. The reply has the ids of those that should ask.
     News(u64, Vec<(Version, Option<Cursor>)>),
-    /// A step of a turn to change the definitions. The reply is `OK` if it is granted.
-    Turn(Version, TurnStep),
+    /// A step of a turn, from a node of 0.6.0. The reply is `OK` if it is granted.
+    Turn(Version, FormerTurnStep),
 }
 
+/// The steps of `RTURN` that a node of 0.6.0 takes to change the definitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum TurnStep {
+pub(super) enum FormerTurnStep {
     Ask,
-    /// It renews a turn, but does not bring back one that has lapsed.
     Keep,
     End,
 }
@@ -134,7 +134,7 @@ pub(super) enum Failure {
 }
 
 wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places), 5 => Turn(id, step));
-wire_enum!(TurnStep: 0 => Ask, 1 => Keep, 2 => End);
+wire_enum!(FormerTurnStep: 0 => Ask, 1 => Keep, 2 => End);
 wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);
 wire_struct!(TransactionWrite: version, is_ballot);

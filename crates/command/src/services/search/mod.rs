@@ -4,7 +4,7 @@
 //!
 //! | file | what is in it |
 //! |---|---|
-//! | `definitions.rs`, `commands.rs`, `turns.rs` | the table of indexes and aliases, the commands that change it, and their order |
+//! | `definitions.rs`, `commands.rs` | the table of indexes and aliases, and the commands that change it |
 //! | `indexes.rs`, `followed.rs` | the indexes of a node, as its sessions share them |
 //! | `logs.rs`, `listings.rs` | a node as a *source*: it tells indexes which keys have changed |
 //! | `sources.rs`, `reads.rs`, `follower.rs` | the *follower* of an index asks its sources, reads these keys, and indexes them |
@@ -44,7 +44,6 @@ mod sources;
 pub(crate) mod specs;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod unseen;
 mod wire;
 

@@ -21,15 +21,6 @@ pub enum ClientsRequest<'a> {
         /// Whether the client gets an error, and not the reply of a timeout.
         with_error: bool,
     },
-    /// CLIENT PAUSE: `RCLIENTS PAUSE milliseconds ALL|WRITE`.
-    Pause {
-        /// How long the pause lasts, from its arrival on.
-        millis: u64,
-        /// Whether commands that change nothing go on.
-        only_writes: bool,
-    },
-    /// CLIENT UNPAUSE: `RCLIENTS UNPAUSE`.
-    Unpause,
 }
 
 impl<'a> ClientsRequest<'a> {
@@ -44,12 +35,6 @@ impl<'a> ClientsRequest<'a> {
                     reply::bulk(out, b"ERROR");
                 }
             }
-            Self::Pause { millis, only_writes } => {
-                begin_request(&[b"RCLIENTS", b"PAUSE"], 2, out);
-                bulk_number(*millis, out);
-                reply::bulk(out, if *only_writes { b"WRITE" } else { b"ALL" });
-            }
-            Self::Unpause => encode_words(&[b"RCLIENTS", b"UNPAUSE"], &[], out),
         }
     }
 
@@ -59,10 +44,6 @@ impl<'a> ClientsRequest<'a> {
             [b"KILL", filter @ ..] => Ok(Self::Kill(filter.to_vec())),
             [b"UNBLOCK", id] => Ok(Self::Unblock { client: parse_id(id)?, with_error: false }),
             [b"UNBLOCK", id, b"ERROR"] => Ok(Self::Unblock { client: parse_id(id)?, with_error: true }),
-            [b"PAUSE", millis, scope @ (b"ALL" | b"WRITE")] => {
-                Ok(Self::Pause { millis: number_of("duration", millis)?, only_writes: *scope == b"WRITE" })
-            }
-            [b"UNPAUSE"] => Ok(Self::Unpause),
             _ => Err(ParseError::WrongArguments("RCLIENTS")),
         }
     }

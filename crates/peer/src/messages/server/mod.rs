@@ -10,6 +10,7 @@ mod relay;
 mod scripts;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod wait_queues;
 
 use ringkv_base::codec::reply;
@@ -26,6 +27,7 @@ pub use links::LinkReport;
 pub use pace::{PaceReport, SlowCause};
 pub use relay::RelayRequest;
 pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
+pub use turns::{TurnRequest, TurnStep};
 pub use wait_queues::{Place, QueueEntry, WaitQueueRequest};
 
 /// A request to the part of a node that serves clients.
@@ -51,8 +53,12 @@ pub enum ServerRequest<'a> {
     Claim(ClaimRequest<'a>),
     /// About the numbers of a node's subscribers: `RFOLLOW`.
     Follow(FollowRequest),
+    /// A step of a turn to change a shared table: `RTURN`.
+    Turn(TurnRequest),
     /// Changes of users, as in `command/admin/acl/change.rs`: `RUSERS lines`. The reply is `OK` once they are saved.
     Users(&'a [u8]),
+    /// Asks for all those lines: `RUSERS GET digest`. The reply is `OK` instead if they have this digest.
+    GetUsers(&'a [u8]),
     /// The sender's libraries, as in `command/services/named_table/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
     /// offer, once the libraries are saved.
     Functions(&'a [u8]),
@@ -104,7 +110,9 @@ impl<'a> ServerRequest<'a> {
             Self::Barrier(request) => request.encode(out),
             Self::Claim(request) => request.encode(out),
             Self::Follow(request) => request.encode(out),
+            Self::Turn(request) => request.encode(out),
             Self::Users(lines) => encode_words(&[b"RUSERS"], &[lines], out),
+            Self::GetUsers(digest) => encode_words(&[b"RUSERS", b"GET"], &[digest], out),
             Self::Functions(offer) => encode_words(&[b"RFUNCTIONS"], &[offer], out),
             Self::Indexes(offer) => encode_words(&[b"RINDEXES"], &[offer], out),
             Self::Search(request) => encode_words(&[b"RSEARCH", b"ONE"], &[request], out),
@@ -142,7 +150,9 @@ impl<'a> ServerRequest<'a> {
             ("RBARRIER", _) => BarrierRequest::parse(args).map(Self::Barrier),
             ("RCLAIM", [age, keys, rest @ ..]) => ClaimRequest::parse(age, keys, rest).map(Self::Claim),
             ("RFOLLOW", _) => FollowRequest::parse(args).map(Self::Follow),
+            ("RTURN", [word, id, rest @ ..]) => TurnRequest::parse(word, id, rest).map(Self::Turn),
             ("RUSERS", [lines]) => Ok(Self::Users(lines)),
+            ("RUSERS", [b"GET", digest]) => Ok(Self::GetUsers(digest)),
             ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),
             ("RINDEXES", [offer]) => Ok(Self::Indexes(offer)),
             ("RSEARCH", [b"ONE", request]) => Ok(Self::Search(request)),

@@ -75,9 +75,6 @@ fn requests_about_clients_keep_their_golden_bytes() {
         ("kill", ClientsRequest::Kill(vec![b"ID", b"5"])),
         ("unblock", ClientsRequest::Unblock { client: 5, with_error: false }),
         ("unblock-error", ClientsRequest::Unblock { client: 5, with_error: true }),
-        ("pause", ClientsRequest::Pause { millis: 5, only_writes: false }),
-        ("pause-writes", ClientsRequest::Pause { millis: 5, only_writes: true }),
-        ("unpause", ClientsRequest::Unpause),
     ];
     assert_golden("clients:", ServerRequest::Clients, requests);
 
@@ -153,6 +150,19 @@ fn tables_and_reports_keep_their_golden_bytes() {
 fn the_settings_keep_their_golden_bytes() {
     let requests = vec![("empty", ServerRequest::Settings(b"{}")), ("get", ServerRequest::GetSettings)];
     assert_golden("settings:", std::convert::identity, requests);
+}
+
+#[test]
+fn turns_keep_their_golden_bytes() {
+    let steps = [
+        ("ask", TurnStep::Ask),
+        ("promise", TurnStep::Promise(Hlc(7))),
+        ("keep", TurnStep::Keep),
+        ("end", TurnStep::End),
+    ];
+    let id = Version::of_writer(Hlc(1), 2);
+    assert_golden("turn:", ServerRequest::Turn, steps.map(|(name, step)| (name, TurnRequest { id, step })).into());
+    assert_golden("read-users:", ServerRequest::GetUsers, vec![("digest", &b"d"[..])]);
 }
 
 #[test]

@@ -170,8 +170,7 @@ async fn load_payload(payload: Bytes) -> Result<Vec<Library>, CommandError> {
 fn defer_change(edit: impl Future<Output = Result<Edit, CommandError>> + Send + 'static, success: Vec<u8>) -> Flow {
     Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         infallible(async move {
-            let (edit, ()) = tokio::join!(edit, catch_up(server));
-            match async { change(server, edit?, state.view).await }.await {
+            match async { change(server, edit.await?, state.view).await }.await {
                 Ok(()) => batch.out.extend(success),
                 Err(error) => batch.push_encoded(&error),
             }

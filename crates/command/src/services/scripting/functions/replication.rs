@@ -18,7 +18,7 @@ pub(crate) async fn catch_up(server: &Server) {
     sharing(&server.libraries.table, &server.coordinator).catch_up().await;
 }
 
-/// Carries out a change, and returns once all nodes that can be reached have stored it. These have to be W at least.
+/// Carries out a change, and returns once all nodes that can be reached have it.
 ///
 /// Each master of a Redis Cluster has its own functions, so cluster clients send a change to all. In their view, it is no error
 /// that another node has just made it.

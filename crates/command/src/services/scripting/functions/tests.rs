@@ -12,7 +12,10 @@ use crate::services::named_table::{self, Change, Content, DELETIONS_MAX};
 type Offer = named_table::Offer<Library>;
 
 impl LibraryTable {
+    /// Edits the table as a turn does whose node would stamp `version`.
     fn edit(&mut self, edit: Edit, version: Version) -> Result<(), CommandError> {
+        let time = version.hlc().max(self.newest().hlc().next());
+        let version = Version::new(time, version.node(), version.incarnation());
         self.decide(edit).map(|edit| self.apply(edit, version))
     }
 }
