@@ -213,6 +213,18 @@ fn a_user_needs_just_the_permissions_that_the_backup_calls_for() {
 }
 
 #[test]
+fn a_restore_brings_back_no_user_that_the_cluster_has_deleted() {
+    let site = Site::start(3, "");
+    run(site.port(), &["SET a 1", "ACL SETUSER leaver on >sesame"]);
+    let restore = site.back_up();
+    // The first restore must leave nothing behind that the second one takes for its own.
+    site.tool(&format!("{restore} --flush-target")).expect(0, "with 1 key");
+    run(site.port(), &["ACL DELUSER leaver"]);
+    site.tool(&format!("{restore} --flush-target")).expect(0, "Left out the user leaver: this cluster has deleted it");
+    assert_eq!(ask(site.port(), "ACL USERS"), Reply::Array(vec![Reply::bulk("default")]));
+}
+
+#[test]
 fn a_library_that_only_the_cluster_has_stops_a_restore_at_its_beginning() {
     let (source, target) = (Site::start(1, ""), Site::start(1, ""));
     for (site, name) in [(&source, "jobs"), (&target, "other")] {

@@ -14,6 +14,9 @@ pub const REFUSAL_PREFIX: &str = "refused_setting_";
 /// The settings that INFO also shows to users without CONFIG GET.
 const SHOWN_TO_ALL: [&str; 2] = ["maxmemory_policy", "read_quorum"];
 
+/// The field of `INFO deletedusers`: the name of each deleted user, with the time of its deletion by the hybrid clock.
+pub const DELETED_USERS: &str = "deleted_users";
+
 /// The field with the [`Safeguard`]s that a node has.
 pub const SAFEGUARDS_FIELD: &str = "safeguards";
 

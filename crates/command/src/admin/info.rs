@@ -29,6 +29,7 @@ use ringkv_base::activity::report::{ACTIVITY, HISTORY, encode};
 use ringkv_base::codec::reply;
 use ringkv_base::config::ClientView;
 use ringkv_base::health::placement::Placement;
+use ringkv_base::health::settings::DELETED_USERS;
 use ringkv_base::pubsub::SubscriptionKind;
 use ringkv_base::redis_version::RedisVersion;
 use ringkv_base::ring::NodeNumber;
@@ -60,6 +61,7 @@ pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let sections = Section::select(context.request.args().skip(1));
     let mut report = Report::new(context.server, context.now, acl::allows(context, CommandId::ConfigGet));
     report.shows_names = acl::allows(context, CommandId::SlowLogGet);
+    report.shows_users = acl::allows(context, CommandId::AclList);
     report.view = context.state.view;
     for section in sections {
         report.add(section);
@@ -90,6 +92,8 @@ struct Report<'a> {
     shows_settings: bool,
     /// Whether the user may see the names of keys and clients, and the errors of scripts.
     shows_names: bool,
+    /// Whether the user may list the users.
+    shows_users: bool,
     view: ClientView,
     /// Computed at most once per reply, because it visits every slot.
     counts: OnceCell<StoreCounts>,
@@ -105,6 +109,7 @@ impl<'a> Report<'a> {
             now,
             shows_settings,
             shows_names: false,
+            shows_users: false,
             view: ClientView::default(),
             counts: OnceCell::new(),
             field_names: HashSet::new(),
@@ -144,6 +149,10 @@ impl<'a> Report<'a> {
                 self.field(ACTIVITY, encode(&report));
             }
             Section::History => self.field(HISTORY, encode(&self.server.replica.activity.history())),
+            Section::DeletedUsers if self.shows_users => {
+                self.field(DELETED_USERS, encode(&self.server.users().deleted()));
+            }
+            Section::DeletedUsers => {}
             Section::Settings => {
                 for (name, value) in
                     crate::admin::config::cluster_settings::info_fields(self.server, self.shows_settings)

@@ -21,6 +21,7 @@ pub(super) enum Section {
     Settings,
     Activity,
     History,
+    DeletedUsers,
 }
 
 impl Section {
@@ -44,8 +45,8 @@ impl Section {
         Self::Settings,
     ];
 
-    /// The sections for `ringkv top` and the dashboard, which are selected only by their names.
-    const ENCODED: [Self; 2] = [Self::Activity, Self::History];
+    /// The sections for `ringkv top`, the dashboard and a restore, which are selected only by their names.
+    const ENCODED: [Self; 3] = [Self::Activity, Self::History, Self::DeletedUsers];
 
     /// The title in the section's first line, which also selects it.
     pub(super) fn title(self) -> &'static str {
@@ -68,6 +69,7 @@ impl Section {
             Self::Settings => "Settings",
             Self::Activity => "Activity",
             Self::History => "History",
+            Self::DeletedUsers => "Deletedusers",
         }
     }
 

@@ -1,10 +1,12 @@
 //! Gives a cluster the users and settings of a backup.
 //!
-//! What the cluster had of its own before the restore stays. So nobody is locked out, and what the operator has chosen for these machines counts.
+//! What the cluster had of its own before the restore stays. So nobody is locked out, no deleted user returns, and what the operator has chosen for these machines counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkv_base::activity::report::decode;
 use ringkv_base::config::{LoadedConfig, Setting};
+use ringkv_base::health::settings::DELETED_USERS;
 use serde::{Deserialize, Serialize};
 
 use crate::transfer::backup::setup::{PERMISSIONS, Setup};
@@ -16,9 +18,13 @@ use crate::{Failure, print};
 /// They take all from a user, and unlike `reset` add no flag.
 const BLANK: [&str; 5] = ["resetpass", "resetkeys", "resetchannels", "-@all", "clearselectors"];
 const OWN: &str = "this cluster has its own";
+const DELETED: &str = "this cluster has deleted it; create it again with ACL SETUSER if it is wanted";
 
 /// Values by the keys of their settings.
 pub(super) type Settings = BTreeMap<String, String>;
+
+/// The time at which each user was deleted, by its name.
+type Deletions = BTreeMap<Vec<u8>, u64>;
 
 /// When a setting is applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,6 +38,9 @@ enum Turn {
 pub(super) struct Own {
     users: BTreeSet<String>,
     settings: BTreeSet<String>,
+    /// The time of its last deletion of a user. Later ones are those of the restore, which a later backup may take back.
+    #[serde(default)]
+    last_deletion: u64,
 }
 
 impl Own {
@@ -44,6 +53,7 @@ impl Own {
         Self {
             users: cluster.rules().into_keys().map(shown).collect(),
             settings: chosen.map(|(key, _)| key.clone()).collect(),
+            last_deletion: 0,
         }
     }
 }
@@ -104,14 +114,18 @@ fn setting_difference<'a>(key: &'a str, value: &'a str, reason: Option<&'static 
     Difference { what: format!("the setting {key} = {value:?}"), remedy: reason.map_or(Ok(command), Err) }
 }
 
-/// All differences but the settings whose turn comes after the keys.
-fn differences<'a>(backup: &'a Setup, cluster: &'a Setup, own: &'a Own) -> Vec<Difference<'a>> {
+/// All differences but the settings whose turn comes after the keys. `deleted` are the users that the cluster has deleted.
+fn differences<'a>(backup: &'a Setup, cluster: &'a Setup, own: &'a Own, deleted: &Deletions) -> Vec<Difference<'a>> {
     let settings = differing_settings(backup, cluster, own).filter(|(.., turn)| *turn != Ok(Turn::AfterKeys));
     let mut found: Vec<_> = settings.map(|(key, value, turn)| setting_difference(key, value, turn.err())).collect();
     let (wanted, present) = (backup.rules(), cluster.rules());
     for (&name, rules) in wanted.iter().filter(|(name, rules)| present.get(*name) != Some(rules)) {
         let command = [&[b"ACL", &b"SETUSER"[..], name][..], &BLANK.map(str::as_bytes), rules].concat();
-        let remedy = if own.users.contains(&shown(name)) { Err(OWN) } else { Ok(command) };
+        let remedy = match deleted.get(name) {
+            Some(&time) if time <= own.last_deletion => Err(DELETED),
+            _ if own.users.contains(&shown(name)) => Err(OWN),
+            _ => Ok(command),
+        };
         found.push(Difference { what: format!("the user {}", shown(name)), remedy });
     }
     for &name in present.keys().filter(|name| !wanted.contains_key(*name) && !own.users.contains(&shown(name))) {
@@ -125,7 +139,16 @@ fn differences<'a>(backup: &'a Setup, cluster: &'a Setup, own: &'a Own) -> Vec<D
 
 /// What a cluster has of its own before a restore; `None` if the user may not ask.
 pub(super) fn own_of(cluster: &mut Client) -> Result<Option<Own>, Failure> {
-    Ok(Setup::read(cluster)?.as_ref().map(Own::of))
+    let Some(setup) = Setup::read(cluster)? else { return Ok(None) };
+    let last_deletion = deletions(cluster)?.into_values().max().unwrap_or(0);
+    Ok(Some(Own { last_deletion, ..Own::of(&setup) }))
+}
+
+/// A node of 0.6.0 does not have this section of INFO, and so names none.
+fn deletions(cluster: &mut Client) -> Result<Deletions, Failure> {
+    let info = cluster.call(0, &[b"INFO", b"deletedusers"])?;
+    let listed: Vec<(Vec<u8>, u64)> = decode(info.text().unwrap_or_default(), DELETED_USERS).unwrap_or_default();
+    Ok(listed.into_iter().collect())
 }
 
 /// Applies what it can, and prints each difference. What the cluster refuses does not hold up the keys. Returns the settings for [`finish`].
@@ -143,7 +166,9 @@ pub(super) fn apply(
         return Ok(Settings::new());
     };
     own.users.extend(cluster.endpoint().access.user.as_ref().map(|name| shown(name.as_bytes())));
-    differences(backup, &present, &own).into_iter().try_for_each(|difference| end(cluster, difference, warnings))?;
+    for difference in differences(backup, &present, &own, &deletions(cluster)?) {
+        end(cluster, difference, warnings)?;
+    }
     Ok(with_turn(backup, &present, &own, Turn::AfterKeys))
 }
 
@@ -179,10 +204,12 @@ mod tests {
 
     #[test]
     fn only_what_the_cluster_had_not_chosen_follows_the_backup() {
-        let own = Own::of(&setup(&["default on", "admin on"], ["5", "16", "yes"]));
+        let own = Own { last_deletion: 7, ..Own::of(&setup(&["default on", "admin on"], ["5", "16", "yes"])) };
+        let deleted = [(b"leaver".to_vec(), 7), (b"app".to_vec(), 8)].into();
         let cluster = setup(&["default on", "admin on", "former on"], ["5", "16", "yes"]);
-        let backup = setup(&["default off", "app on"], ["9", "32", "no"]);
-        let applied = differences(&backup, &cluster, &own).into_iter().filter(|difference| difference.remedy.is_ok());
+        let backup = setup(&["default off", "app on", "leaver on"], ["9", "32", "no"]);
+        let applied =
+            differences(&backup, &cluster, &own, &deleted).into_iter().filter(|difference| difference.remedy.is_ok());
         let applied: Vec<_> = applied.map(|difference| difference.what).collect();
         assert_eq!(applied, ["the setting databases = \"32\"", "the user app", "the deletion of the user former"]);
     }
