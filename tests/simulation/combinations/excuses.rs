@@ -64,6 +64,8 @@ pub(super) enum Grievance {
     LateInvalidation(Duration),
     /// A subscriber's connection was closed.
     ClosedSubscriber,
+    /// Its node lacks an acknowledged change of a user or a library.
+    MissingChange,
     /// It was served although the cluster was locked.
     ServedDespiteLock,
 }
@@ -90,6 +92,7 @@ impl Grievance {
             Self::Wait(_) => "a bystander waits",
             Self::LateInvalidation(_) => "an invalidation is late",
             Self::ClosedSubscriber => "a subscriber is closed although no link is cut",
+            Self::MissingChange => "a node lacks an acknowledged change",
             Self::ServedDespiteLock => "a locked cluster serves a client",
         }
     }
@@ -146,6 +149,7 @@ impl Excuses {
             Grievance::Error(Some(error)) if error.contains("OOM") => has(Excuse::FullMemory),
             Grievance::Error(_) => may_fail || has(Excuse::Lock),
             Grievance::ClosedSubscriber => may_fail || has(Excuse::LinkIsCut),
+            Grievance::MissingChange => has(Excuse::NodeIsCutOff(complaint.node)) || has(Excuse::LinkIsCut),
             Grievance::Wait(wait) => may_fail || may_take(*wait),
             Grievance::LateInvalidation(wait) => {
                 has(Excuse::LinkIsCut) || has(Excuse::DiskHangs(complaint.node)) || may_take(*wait)

@@ -108,6 +108,8 @@ features! {
     Copies 25,
     /// Each node has a publisher, and a subscriber that has to get all messages or be closed.
     Messages 30,
+    /// Each node has an administrator, and all of them change the same user and load the same libraries.
+    Tables 30,
 
     // A new feature goes here. The place of a feature decides its random numbers, on which the scenarios rely.
 }

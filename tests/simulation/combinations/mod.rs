@@ -8,6 +8,7 @@
 //! | A listing or a count has the keys that exist. | `listings.rs` |
 //! | A tracking client gets its invalidation in time, or is closed. | `tracking.rs` |
 //! | A subscriber gets each message once and in order, or is closed. | `messages.rs` |
+//! | Users and functions have one history, and an OK holds at every node. | `tables.rs` |
 //! | What was on the disks outlasts a power cut. | `power_cuts.rs` |
 //! | Memory stays within its margin, and about as much is evicted as is written. | `memory.rs` |
 //! | Copies would fit into that margin after a start, too. | `copies.rs` |
@@ -30,6 +31,7 @@ mod plan;
 mod power_cuts;
 mod scenarios;
 mod site;
+mod tables;
 mod tracking;
 mod workloads;
 mod writes;

@@ -13,7 +13,7 @@ use super::features::Feature;
 use super::plan::Plan;
 use super::site::{Form, KeyChange, Site};
 use super::tracking::Cache;
-use super::{counters, messages};
+use super::{counters, messages, tables};
 use crate::checker::Violation;
 use crate::model::{Environment, Model, Workload};
 use crate::support::rng::SeededRng;
@@ -232,6 +232,7 @@ impl Clients {
                 Feature::Listings => clients.list(client),
                 Feature::Invalidations => clients.track(client),
                 Feature::Messages => _ = clients.tasks.spawn(messages::run(client.site, client.rng, client.stop)),
+                Feature::Tables => _ = clients.tasks.spawn(tables::run(client.site, client.rng, client.stop)),
                 _ => {}
             }
         }

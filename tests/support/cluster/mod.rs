@@ -104,6 +104,7 @@ pub(crate) struct TestCluster {
     disk_config: DiskConfig,
     /// The last epoch of each ended process that had a disk.
     saved_states: Mutex<BTreeMap<usize, Arc<ClusterState>>>,
+    stopping: Mutex<Vec<usize>>,
 }
 
 /// Otherwise the nodes would run on beside the further clusters of the same test, and make these slow.
@@ -191,11 +192,18 @@ impl TestCluster {
         impl Drop for StopOnDrop<'_> {
             fn drop(&mut self) {
                 self.0.stop(self.1);
+                self.0.stopping.lock().unwrap().retain(|&node| node != self.1);
             }
         }
         let _stop = StopOnDrop(self, node);
+        self.stopping.lock().unwrap().push(node);
         self.network.listen(index(node), || None);
         self.node(node).instance.stop().await;
+    }
+
+    /// Whether `node` is in the middle of [`Self::shut_down`].
+    pub(crate) fn is_stopping(&self, node: usize) -> bool {
+        self.stopping.lock().unwrap().contains(&node)
     }
 
     /// From its next start on, no node refuses the plain writes of its peers.

@@ -162,6 +162,7 @@ impl Setup {
         Arc::new(TestCluster {
             network: InMemoryNetwork::new(self.seed),
             saved_states: Mutex::default(),
+            stopping: Mutex::default(),
             quorum_errors: Arc::default(),
             disks: self.skews_ms.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
             disk_config: DiskConfig {
