@@ -149,7 +149,11 @@ impl Excuses {
             Grievance::Error(Some(error)) if error.contains("OOM") => has(Excuse::FullMemory),
             Grievance::Error(_) => may_fail || has(Excuse::Lock),
             Grievance::ClosedSubscriber => may_fail || has(Excuse::LinkIsCut),
-            Grievance::MissingChange => has(Excuse::NodeIsCutOff(complaint.node)) || has(Excuse::LinkIsCut),
+            Grievance::MissingChange => {
+                has(Excuse::NodeIsCutOff(complaint.node))
+                    || has(Excuse::LinkIsCut)
+                    || has(Excuse::DiskHangs(complaint.node))
+            }
             Grievance::Wait(wait) => may_fail || may_take(*wait),
             Grievance::LateInvalidation(wait) => {
                 has(Excuse::LinkIsCut) || has(Excuse::DiskHangs(complaint.node)) || may_take(*wait)

@@ -279,6 +279,12 @@ fn the_first_messages_of_a_restarted_node_reach_all_others() {
 }
 
 #[test]
+fn a_change_of_users_waits_for_a_node_that_has_just_started() {
+    assert_holds("Crash,Tables", 1013..1014);
+    assert_holds("SyncAlways,Distance,PowerCutOfOne,Tables", 1017..1018);
+}
+
+#[test]
 fn a_node_that_small_keys_fill_evicts_cold_pages_for_other_writes() {
     let features = "FiveNodes,WritesToAll,MemoryLimit,EvictsVolatileKeys,ColdValues,Leave,Crash,Hang,SlowNode,\
         PowerCutOfOne,Cache,SmallKeys,Indexes,Invalidations";

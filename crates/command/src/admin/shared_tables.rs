@@ -1,7 +1,7 @@
 //! A node that starts holds its clients back until it has asked its peers what has changed in their shared tables.
 //!
-//! The users come with each handshake. The settings, which have the lock of a restore, and the classes of events take one more round trip. Functions and
-//! indexes may be large, so only the requests that use them wait for those.
+//! It asks for the users, the settings, which have the lock of a restore, and the classes of events. From then on, the peers know that it runs, and
+//! their changes wait for it. Functions and indexes may be large, so only the requests that use them wait for those.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use ringkv_cluster::coordinator::ConsistentHashingKvStore;
 use ringkv_peer::LinkState;
 use tokio::time::{Instant, sleep};
 
+use crate::admin::acl::ask_for_users;
 use crate::server::Server;
 use crate::services::notifications::ask_for_classes;
 
@@ -29,7 +30,7 @@ pub(super) async fn load<T>(server: &Server, ask_for_settings: impl Future<Outpu
     if is_on(Mutation::StartIgnoresLock) {
         server.users().finish_loading();
     }
-    tokio::join!(ask_for_settings, ask_for_classes(server));
+    tokio::join!(ask_for_users(server), ask_for_settings, ask_for_classes(server));
     server.users().finish_loading();
 }
 

@@ -98,13 +98,27 @@ impl<'a> TableChange<'a> {
             let coordinator = turn.coordinator;
             let published = turn.kept_during(turn.publish(&sharing, prepared)).await?;
             drop(turn);
-            let nodes = AllNodes(coordinator);
-            if nodes.others().any(|node| nodes.is_behind_broken_link(node)) {
-                // Such a node gets the change with the next offer of a third one.
-                sleep(2 * OFFER_INTERVAL).await;
-            }
+            wait_for_unlinked_nodes(coordinator, &published).await;
             Ok(sharing.error_of(published.without_failed_saves()))
         })
+    }
+}
+
+/// Gives a change time to reach the nodes that run and had no link from here: those that have just started, and those
+/// behind a broken link. They get it with the next offer of this node or of a third one.
+async fn wait_for_unlinked_nodes(coordinator: &ConsistentHashingKvStore, published: &Published) {
+    let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
+    let nodes = AllNodes(coordinator);
+    let is_heard =
+        |node| Duration::from_millis(replica.silence_ms(node, replica.wall.now())) < replica.config.request_timeout();
+    let was_offered = |node| published.peers.iter().any(|(peer, _)| *peer == node);
+    let missed: Vec<_> =
+        nodes.others().filter(|&node| !was_offered(node) && (nodes.runs(node) || is_heard(node))).collect();
+    for &node in &missed {
+        peers.dial_now(node);
+    }
+    if !missed.is_empty() {
+        sleep(2 * OFFER_INTERVAL).await;
     }
 }
 

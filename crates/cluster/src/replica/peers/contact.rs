@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// For how long a node has sent this one no request.
-    pub(in crate::replica) fn silence_ms(&self, node: NodeNumber, now: UnixMs) -> u64 {
+    pub(crate) fn silence_ms(&self, node: NodeNumber, now: UnixMs) -> u64 {
         if node == self.number {
             0
         } else {

@@ -31,7 +31,7 @@ pub use peers::confirm_peer;
 pub(crate) use peers::{check_claim, needs_dialback};
 pub(crate) use permissions::Permissions;
 pub use replication::replicate_users;
-pub(crate) use replication::{serve_peer, show_to_peer};
+pub(crate) use replication::{ask_for_users, serve_peer, show_to_peer};
 pub(crate) use session::{accepts_password, allows, authenticate, check, check_again, check_index, log_out, require};
 pub use users::{Users, UsersError};
 

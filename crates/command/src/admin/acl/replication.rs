@@ -76,6 +76,11 @@ pub(crate) fn serve_peer(server: &Server, changes: &[u8]) -> Result<Flow, Comman
     Ok(save(server))
 }
 
+/// Learns the changes that the peers have made since their handshakes.
+pub(crate) async fn ask_for_users(server: &Server) {
+    sharing(&server.coordinator, server.users()).catch_up().await;
+}
+
 /// RUSERS GET: replies with all changes, unless the peer has the same ones.
 pub(crate) fn show_to_peer(context: &mut Context<'_>, digest: &[u8]) -> Flow {
     let changes = context.server.users().changes();
