@@ -285,6 +285,12 @@ fn a_change_of_users_waits_for_a_node_that_has_just_started() {
 }
 
 #[test]
+fn a_change_of_a_table_succeeds_beside_a_restart_or_a_full_disk() {
+    assert_holds("FiveNodes,StrictReads,SyncAlways,Join,Replace,RollingRestart,Crash,Isolation,Tables", 2026..2027);
+    assert_holds("StrictReads,SyncAlways,FullDisk,LostDisk,Tables", 2123..2124);
+}
+
+#[test]
 fn a_node_that_small_keys_fill_evicts_cold_pages_for_other_writes() {
     let features = "FiveNodes,WritesToAll,MemoryLimit,EvictsVolatileKeys,ColdValues,Leave,Crash,Hang,SlowNode,\
         PowerCutOfOne,Cache,SmallKeys,Indexes,Invalidations";

@@ -18,11 +18,11 @@ use ringkv_base::util::task::{BoxedFuture, boxed, join_all};
 use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{Exchange, PeerMessage, PeerReply, Release, ServerRequest, TurnRequest, TurnStep};
 use tokio::sync::MutexGuard;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::all_nodes::AllNodes;
 use crate::coordinator::{ConsistentHashingKvStore, Deadline, QuorumError};
-use crate::node::shared_table::{OFFER_INTERVAL, Published, SharedTable, Sharing};
+use crate::node::shared_table::{OFFER_INTERVAL, Published, SharedTable, Sharing, Unconfirmed};
 
 /// How soon a node that waits for a turn asks again.
 const RETRY_DELAY: Duration = Duration::from_millis(2);
@@ -96,30 +96,38 @@ impl<'a> TableChange<'a> {
         boxed(async move {
             let Self { turn, sharing, prepared } = self;
             let coordinator = turn.coordinator;
-            let published = turn.kept_during(turn.publish(&sharing, prepared)).await?;
+            let mut published = turn.kept_during(turn.publish(&sharing, prepared)).await?;
             drop(turn);
-            wait_for_unlinked_nodes(coordinator, &published).await;
+            reach_remaining_nodes(coordinator, &sharing, &mut published).await;
             Ok(sharing.error_of(published.without_failed_saves()))
         })
     }
 }
 
-/// Gives a change time to reach the nodes that run and had no link from here: those that have just started, and those
-/// behind a broken link. They get it with the next offer of this node or of a third one.
-async fn wait_for_unlinked_nodes(coordinator: &ConsistentHashingKvStore, published: &Published) {
+/// Brings a change to the nodes that run and have not replied: those that have just started, and those behind a broken
+/// link. It waits until the first can have been dialled, and the others have had an offer of a third node.
+async fn reach_remaining_nodes(
+    coordinator: &ConsistentHashingKvStore,
+    sharing: &Sharing<'_>,
+    published: &mut Published,
+) {
     let ConsistentHashingKvStore { replica, peers, .. } = coordinator;
+    published.peers.retain(|(_, result)| !matches!(result, Err(Unconfirmed::NoReply(_))));
     let nodes = AllNodes(coordinator);
     let is_heard =
         |node| Duration::from_millis(replica.silence_ms(node, replica.wall.now())) < replica.config.request_timeout();
-    let was_offered = |node| published.peers.iter().any(|(peer, _)| *peer == node);
-    let missed: Vec<_> =
-        nodes.others().filter(|&node| !was_offered(node) && (nodes.runs(node) || is_heard(node))).collect();
-    for &node in &missed {
+    let has_replied = |node| published.peers.iter().any(|(peer, _)| *peer == node);
+    let remaining: Vec<_> =
+        nodes.others().filter(|&node| !has_replied(node) && (nodes.runs(node) || is_heard(node))).collect();
+    if remaining.is_empty() {
+        return;
+    }
+    for &node in &remaining {
         peers.dial_now(node);
     }
-    if !missed.is_empty() {
-        sleep(2 * OFFER_INTERVAL).await;
-    }
+    sleep(2 * OFFER_INTERVAL).await;
+    let offers = sharing.linked().filter(|node| remaining.contains(node)).map(|node| (node, 0)).collect();
+    published.peers.extend(sharing.offer(offers).await);
 }
 
 impl<'a> Turn<'a> {
@@ -152,12 +160,14 @@ impl<'a> Turn<'a> {
     }
 
     /// Waits at each node until it grants the turn or fails to answer. Returns those that have granted it. Once these are
-    /// enough, no other node is waited for: it may have missed the end of an earlier turn.
+    /// enough, the others are waited for only briefly: they may have missed the end of an earlier turn.
     async fn take(&self) -> Vec<NodeNumber> {
         let mut granting = Vec::new();
         for &node in &self.nodes {
             let mut reply = self.tell(node, TurnStep::Ask).await;
-            while reply == Some(PeerReply::Missing) && self.shortfall(&granting).is_some() {
+            let patient_until = Instant::now() + self.coordinator.silence().check_interval();
+            let is_needed = self.shortfall(&granting).is_some();
+            while reply == Some(PeerReply::Missing) && (is_needed || Instant::now() < patient_until) {
                 sleep(RETRY_DELAY).await;
                 reply = self.tell(node, TurnStep::Ask).await;
             }
