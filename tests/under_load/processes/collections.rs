@@ -177,7 +177,7 @@ fn one_replica_sends_a_long_string_and_the_others_their_versions() {
 fn nodes_with_different_limits_of_encodings_hold_equal_values() {
     let cluster = Cluster::start(&Layout::of(3));
     let mut clients = [0, 1, 2].map(|node| cluster.node(node).client());
-    assert_eq!(ask(&mut clients[0], "CONFIG SET zset-max-listpack-entries 1"), Reply::ok());
+    assert_eq!(ask(&mut clients[0], "CONFIG SET zset-max-listpack-entries 1 LOCAL"), Reply::ok());
     let mut encodings = BTreeSet::new();
     for key in 0..20 {
         ask(&mut clients[key % 3], &format!("ZADD z{key} 1 a 2 b"));
