@@ -56,7 +56,7 @@ try {
   await shows("#verdict", "converged");
 
   await redis.eval("for i = 1, 5e7 do end", 1, MARKUP + "x".repeat(90));
-  await redis.config("SET", "slowlog-log-slower-than", -1);
+  await redis.config("SET", "slowlog-log-slower-than", -1, "LOCAL");
   await shows("#slow td", MARKUP);
   assert.equal(await page.locator("#stored").count(), 0);
   await shows("#warnings", "slowlog_log_slower_than differs (-1 at node-1;");
