@@ -82,6 +82,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::GapIsPassedOver
         | Mutation::LastNumberIsNotSent
         | Mutation::CutOffNodeKeepsSubscribers
+        | Mutation::TurnsOverlap
         | Mutation::TurnLearnsNothing
         | Mutation::TurnTakesEarlierTime
         | Mutation::LapsedTurnSucceeds
@@ -276,7 +277,6 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::IndexIgnoresSwitch
         | Mutation::ShardsAreNotFiltered
         | Mutation::FailedSearcherIsLeftOut
-        | Mutation::TurnsOverlap
         | Mutation::SearchSeesPartOfTransaction
         | Mutation::ExpiredDocumentStays => &["model of searches"],
         Mutation::ListedIntentIsDropped | Mutation::SyncingNodeEndsIntent => &["disks and transfers across power cuts"],

@@ -39,7 +39,6 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::IndexIgnoresSwitch => an_index_follows_its_keys_to_other_nodes,
         Mutation::ShardsAreNotFiltered | Mutation::FailedSearcherIsLeftOut => each_key_is_found_once_while_a_node_dies,
         Mutation::ExpiredDocumentStays => a_document_leaves_the_results_when_it_expires,
-        Mutation::TurnsOverlap => changes_of_definitions_at_several_nodes_have_one_order,
         Mutation::SearchSeesPartOfTransaction => searches_see_whole_transfers_and_neither_side_starves,
         _ => return None,
     })

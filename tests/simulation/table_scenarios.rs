@@ -14,6 +14,7 @@ use crate::support::cluster::{Setup, TestCluster, index};
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
+        Mutation::TurnsOverlap => Some(a_turn_begins_only_when_the_one_before_has_ended),
         Mutation::TurnLearnsNothing => Some(a_removed_password_stays_removed_beside_other_changes),
         Mutation::TurnTakesEarlierTime => Some(a_change_outranks_that_of_an_earlier_turn_which_it_cannot_learn),
         Mutation::LapsedTurnSucceeds => Some(a_change_whose_turn_has_lapsed_is_not_acknowledged),
@@ -97,6 +98,18 @@ async fn a_minority_changes_nothing_and_its_users_log_in() {
         assert_eq!(setting(&cluster, node, "timeout").await, "0");
         assert_eq!(setting(&cluster, node, "maxclients").await == "50", node == 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_begins_only_when_the_one_before_has_ended() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let [first, second] = [0, 1].map(|node| cluster.node(node).server());
+    let patience = first.replica.config.request_timeout();
+    let earlier = TableChange::begin(&first.coordinator, first.users().clone()).await.unwrap();
+    let mut later = TableChange::begin(&second.coordinator, second.users().clone());
+    assert!(timeout(patience, &mut later).await.is_err());
+    drop(earlier);
+    assert!(timeout(patience, later).await.unwrap().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
