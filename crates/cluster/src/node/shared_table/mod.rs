@@ -99,7 +99,7 @@ pub struct Published {
 }
 
 impl Published {
-    /// The same for a change that a majority has saved, so that it is enough if the others have it in memory.
+    /// Leaves out the failures to save. Once a majority has saved a change, the others only need it in memory.
     pub(crate) fn without_failed_saves(mut self) -> Self {
         self.peers
             .retain(|(_, result)| !matches!(result, Err(Unconfirmed::Refused(why)) if why.starts_with(CANNOT_SAVE)));

@@ -114,7 +114,8 @@ fn setting_difference<'a>(key: &'a str, value: &'a str, reason: Option<&'static 
     Difference { what: format!("the setting {key} = {value:?}"), remedy: reason.map_or(Ok(command), Err) }
 }
 
-/// All differences but the settings whose turn comes after the keys. `deleted` are the users that the cluster has deleted.
+/// All differences but the settings whose turn comes after the keys.
+/// `deleted` has the users that the cluster has deleted.
 fn differences<'a>(backup: &'a Setup, cluster: &'a Setup, own: &'a Own, deleted: &Deletions) -> Vec<Difference<'a>> {
     let settings = differing_settings(backup, cluster, own).filter(|(.., turn)| *turn != Ok(Turn::AfterKeys));
     let mut found: Vec<_> = settings.map(|(key, value, turn)| setting_difference(key, value, turn.err())).collect();
