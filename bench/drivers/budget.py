@@ -70,7 +70,8 @@ WINDOWS = 3
 # Updates take up to 50 times the instructions of a GET, so they have fewer keys and fewer rounds.
 UPDATE_ROUNDS = 2
 UPDATE_KEYS = UPDATE_ROUNDS * BATCH_OPERATIONS
-LONE_OPERATIONS = 200
+# With fewer, what the peers ask for periodically would make up some percent of the count.
+LONE_OPERATIONS = 1000
 BITMAP_BITS = 10**8
 SLOTS = 16384
 FILL_BATCH = 1000
@@ -224,7 +225,12 @@ class Clients:
     def update(self, node: "Node", update: Update, tags: list[bytes], passes: Iterator[int]) -> None:
         """Runs `UPDATE_ROUNDS` rounds, with one turn of each tag. `passes` counts these calls from 0."""
         per_tag = update.requests_per_tag
-        earlier = next(passes) * per_tag
+        this_pass = next(passes)
+        earlier = this_pass * per_tag
+        # The cost of finding a key depends on the node's random seed for hashes. With one tag for all requests that does not average
+        # out, so each pass takes another.
+        if per_tag == UPDATE_KEYS:
+            tags = tags[this_pass:]
         replies = b"".join(update.reply(earlier + at % per_tag + 1) for at in range(PIPELINE))
         requests = (update.request(tag) for tag in tags for _ in range(per_tag))
         for _ in range(UPDATE_ROUNDS):
