@@ -112,13 +112,18 @@ fn a_request_with_a_refused_part_changes_nothing() {
 }
 
 #[test]
-fn a_node_that_cannot_use_a_value_is_named_and_takes_the_others() {
+fn a_value_that_a_node_cannot_use_is_refused_unless_it_is_forced() {
     let (_data, mut cluster) = start(2);
     cluster.kill(1);
     fs::write(&cluster.config, Layout::of(2).text(&cluster.ports)).unwrap();
     cluster.spawn(1);
     cluster.wait_all_ready();
-    let request = ["CLUSTER", "SET", "appendfsync", "everysec", "timeout", "900"];
+    for command in ["CONFIG", "CLUSTER"] {
+        let reply = cluster.node(0).client().ask(&[command, "SET", "appendfsync", "everysec", "timeout", "900"]);
+        assert!(format!("{reply:?}").contains("node-2 cannot use this appendfsync"), "{reply:?}");
+        assert_eq!(value(cluster.node(0), "timeout"), "0");
+    }
+    let request = ["CLUSTER", "SET", "appendfsync", "everysec", "timeout", "900", "ANYWAY"];
     assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());
     assert_eq!(value(cluster.node(1), "timeout"), "900");
     assert!(status(cluster.ports[0]).contains("node-2 cannot use the appendfsync of the cluster"));

@@ -76,15 +76,10 @@ pub(in crate::admin) async fn change(
     changed
 }
 
-/// RSETTINGS: merges the table of a peer, or replies to its [`Trial`] with this node's loss, or with OK.
+/// RSETTINGS: merges the table of a peer, or replies to its [`Trial`].
 pub(crate) fn serve_peer(server: &Server, json: &[u8]) -> Result<Flow, CommandError> {
     if let Ok(trial) = serde_json::from_slice::<Trial>(json) {
-        let mut out = Vec::new();
-        match trial.loss(server) {
-            Some(loss) => reply::bulk(&mut out, loss.as_bytes()),
-            None => reply::ok(&mut out),
-        }
-        return Ok(Flow::task(std::future::ready(out)));
+        return Ok(Flow::task(std::future::ready(trial.reply(server))));
     }
     let table = Arc::clone(&server.runtime_config.of_cluster);
     table.merge(json).map_err(|why| CommandError::text(format!("ERR {why}")))?;

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::config::{Effect, LoadedConfig, Setting};
+use ringkv_base::config::{Assignment, Effect, LoadedConfig, Setting};
 use ringkv_peer::Release;
 
 use crate::admin::acl;
@@ -23,6 +23,7 @@ use crate::services::notifications;
 
 use super::settings_change::{MemoryChange, SettingsChange, obstacle};
 use super::settings_table::unsaved;
+use super::settings_trial::{Objection, Trial};
 use super::{cluster_settings, config_get, live_settings, settings_loss};
 
 /// Why an existing setting cannot be changed.
@@ -92,6 +93,7 @@ async fn share(server: &Server, values: &[NewValue], next: &LoadedConfig) -> Res
     };
     let entries: Vec<_> = values.iter().filter_map(|new| entry(new.setting)).collect();
     if !entries.is_empty() {
+        check_at_peers(server, values, next).await?;
         cluster_settings::change(&server.coordinator, &server.runtime_config.of_cluster, || entries).await?;
     }
     if has(Effect::Events) && !server.replica.all_have(Release::V0_7) {
@@ -99,6 +101,21 @@ async fn share(server: &Server, values: &[NewValue], next: &LoadedConfig) -> Res
     }
     if has(Effect::Password) {
         acl::edits::share_password(server, next.server.requirepass.clone()).await?;
+    }
+    Ok(())
+}
+
+/// Fails if a linked node cannot use one of these values, since OK would then not hold there.
+async fn check_at_peers(server: &Server, values: &[NewValue], next: &LoadedConfig) -> Result<(), CommandError> {
+    let shared = values.iter().filter(|new| new.setting.effect != Effect::Password);
+    let assignments: Vec<_> =
+        shared.map(|&NewValue { setting, .. }| Assignment { setting, value: Some(setting.show(next)) }).collect();
+    for objection in Trial::of(&assignments).ask_peers(&server.coordinator).await {
+        if let Objection::Unusable(why) = objection {
+            return Err(CommandError::text(format!(
+                "ERR CONFIG SET failed - {why}; nothing has changed; to change only this node, add LOCAL"
+            )));
+        }
     }
     Ok(())
 }
