@@ -81,6 +81,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::RepeatedMessageIsDelivered
         | Mutation::GapIsPassedOver
         | Mutation::LastNumberIsNotSent
+        | Mutation::ShortCutDropsMessages
+        | Mutation::NumberIsNotDeposited
+        | Mutation::EventsDieWithProposer
+        | Mutation::DeletionIsForgottenEarly
         | Mutation::CutOffNodeKeepsSubscribers
         | Mutation::TurnsOverlap
         | Mutation::TurnLearnsNothing

@@ -16,7 +16,9 @@ use crate::support::rng::SeededRng;
 /// After this time without a message, no further one is expected.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How many messages each publisher sends.
-const MESSAGES: usize = 60;
+const MESSAGES: usize = 120;
+/// The default, within which a broken link is noticed.
+const REQUEST_TIMEOUT_MS: u64 = 1000;
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -24,9 +26,16 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::RepeatedMessageIsDelivered => Some(resets_lose_no_message_and_repeat_none),
         Mutation::GapIsPassedOver => Some(a_subscriber_is_closed_before_it_gets_a_message_behind_a_gap),
         Mutation::LastNumberIsNotSent => Some(a_subscriber_that_misses_the_last_message_is_closed),
+        Mutation::ShortCutDropsMessages => Some(short_cuts_lose_no_message_and_repeat_none),
+        Mutation::NumberIsNotDeposited => Some(a_subscriber_learns_of_a_message_that_has_died_with_its_sender),
+        Mutation::EventsDieWithProposer => Some(the_event_of_a_single_command_outlives_its_proposer),
         Mutation::CutOffNodeKeepsSubscribers => Some(a_node_that_is_cut_off_closes_subscribers_and_tracking_clients),
         _ => None,
     }
+}
+
+fn setup(nodes: u16) -> Setup {
+    Setup::new(nodes, (3, 2, 2)).with(|config| config.request_timeout_ms = REQUEST_TIMEOUT_MS)
 }
 
 async fn subscribe(cluster: &TestCluster, node: usize) -> Client {
@@ -75,7 +84,7 @@ async fn publish(cluster: Arc<TestCluster>, node: usize, way: usize) -> String {
 async fn publish_amid(seed: u64, ways: usize, fault: impl AsyncFn(&TestCluster, &mut SeededRng)) -> usize {
     let mut rng = SeededRng::new(seed);
     let disks = rng.happens(50).then_some(AppendFsync::Always);
-    let cluster = Setup { disks, ..Setup::new(rng.pick(&[3, 5]), (3, 2, 2)).seed(seed) }.start().await;
+    let cluster = Setup { disks, ..setup(rng.pick(&[3, 5])).seed(seed) }.start().await;
     let mut subscribers = Vec::new();
     for node in cluster.indices() {
         cluster.delay(node, &cluster.running(), 3);
@@ -125,6 +134,78 @@ async fn resets_lose_no_message_and_repeat_none() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn short_cuts_lose_no_message_and_repeat_none() {
+    for seed in 0..8 {
+        let refuse = async |cluster: &TestCluster, rng: &mut SeededRng| {
+            let [one, other] = two_nodes(cluster, rng);
+            let is_isolated = rng.happens(50);
+            for node in cluster.indices().filter(|&node| node == other || is_isolated && node != one) {
+                cluster.network.refuse(index(one), index(node));
+            }
+            cluster.sleep_ms(rng.within(10..REQUEST_TIMEOUT_MS * 3 / 4)).await;
+            cluster.network.heal_all();
+            cluster.until_linked().await;
+        };
+        assert_eq!(publish_amid(seed, 1, refuse).await, 0, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_stays_refused_hands_its_messages_to_a_third_node() {
+    let cluster = setup(3).start().await;
+    let listener = tokio::spawn(listen(subscribe(&cluster, 2).await));
+    cluster.assign("k", 0);
+    cluster.network.refuse(index(0), index(2));
+    let mut publisher = cluster.connect(0);
+    let payloads: Vec<_> = (0..MESSAGES).map(|number| number.to_string()).collect();
+    for (number, payload) in payloads.iter().enumerate() {
+        publisher.pipeline(&commands_to_publish(number % 2, "k", payload)).await;
+        cluster.sleep_ms(50).await;
+    }
+    assert_eq!(listener.await.unwrap(), (payloads, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_learns_of_a_message_that_has_died_with_its_sender() {
+    for way in 0..3 {
+        for is_refused in [false, true] {
+            let cluster = Setup::new(3, (3, 2, 2)).start().await;
+            let missing = subscribe(&cluster, 2).await;
+            let bystander = subscribe(&cluster, 1).await;
+            cluster.assign("k", 0);
+            match is_refused {
+                true => cluster.network.refuse(index(0), index(2)),
+                false => cluster.network.cut(index(0), index(2)),
+            }
+            cluster.connect(0).pipeline(&commands_to_publish(way, "k", "last")).await;
+            cluster.crash(0);
+            assert_eq!(listen(missing).await, (Vec::new(), true), "way {way}, refused: {is_refused}");
+            assert_eq!(listen(bystander).await, (vec!["last".to_owned()], false), "way {way}, refused: {is_refused}");
+        }
+    }
+}
+
+/// The proposer dies at each moment of the update in turn.
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_single_command_outlives_its_proposer() {
+    for death_ms in (5..80).step_by(10) {
+        let cluster = Setup::new(3, (3, 2, 2)).start().await;
+        cluster.call(0, "CONFIG SET notify-keyspace-events E$").await;
+        let mut subscriber = cluster.connect(2);
+        subscriber.last_reply(&["SUBSCRIBE __keyevent@0__:incrby"]).await;
+        cluster.assign("k", 0);
+        cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), 10));
+        let crash = async {
+            cluster.sleep_ms(death_ms).await;
+            cluster.crash(0);
+        };
+        let mut client = cluster.connect(1);
+        assert_eq!(tokio::join!(client.last_reply(&["INCR k"]), crash).0, ":1");
+        assert_eq!(listen(subscriber).await, (vec!["k".to_owned()], false), "death after {death_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_is_closed_before_it_gets_a_message_behind_a_gap() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let listener = tokio::spawn(listen(subscribe(&cluster, 2).await));
@@ -145,7 +226,7 @@ async fn cuts_leave_no_gap_at_a_subscriber_that_stays() {
         let cut = async |cluster: &TestCluster, rng: &mut SeededRng| {
             let [one, other] = two_nodes(cluster, rng);
             cluster.network.cut(index(one), index(other));
-            cluster.sleep_ms(rng.within(10..1000)).await;
+            cluster.sleep_ms(rng.within(10..3 * REQUEST_TIMEOUT_MS)).await;
             cluster.network.heal_all();
         };
         closed += publish_amid(seed, 1, cut).await;

@@ -341,6 +341,14 @@ mutations! {
     GapIsPassedOver,
     /// A node does not tell its peers the number of its last message, so they notice a loss only with the next one.
     LastNumberIsNotSent,
+    /// A link that is down for a moment drops the messages for subscribers.
+    ShortCutDropsMessages,
+    /// The number of a message that has not arrived is left with no third node.
+    NumberIsNotDeposited,
+    /// The ledgers do not keep the keyspace events of single commands.
+    EventsDieWithProposer,
+    /// A node forgets old deletions of libraries and indexes although a member lacks them.
+    DeletionIsForgottenEarly,
     /// A node that is cut off keeps its subscribers and tracking clients.
     CutOffNodeKeepsSubscribers,
     /// A transaction is answered before its messages have arrived.

@@ -164,6 +164,18 @@ pub trait NodeCommunicator: Send + Sync + 'static {
         false
     }
 
+    /// Whether the link to `to` has gone down only a moment ago, so that it holds messages for subscribers while it is down.
+    fn holds_messages(&self, to: NodeNumber) -> bool {
+        let _ = to;
+        false
+    }
+
+    /// Copies those messages that no earlier call has returned, to send them another way as well.
+    fn copy_held_messages(&self, to: NodeNumber) -> Vec<PeerMessage> {
+        let _ = to;
+        Vec::new()
+    }
+
     /// Whether a large value is being fetched from `to`.
     fn is_fetching_value(&self, to: NodeNumber) -> bool {
         let _ = to;

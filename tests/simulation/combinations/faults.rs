@@ -11,7 +11,7 @@ use crate::support::rng::SeededRng;
 
 const FIRST_CLIENT_PAUSE_MS: u64 = 100;
 
-const FAULTS: [Feature; 11] = [
+const FAULTS: [Feature; 12] = [
     Feature::Crash,
     Feature::Hang,
     Feature::Isolation,
@@ -23,6 +23,7 @@ const FAULTS: [Feature; 11] = [
     Feature::FullDisk,
     Feature::SlowDisk,
     Feature::LostDisk,
+    Feature::ShortCuts,
 ];
 
 /// Lets each fault of the plan strike once, but no more than so many.
@@ -42,7 +43,7 @@ pub(super) async fn run(site: &Site, count_max: usize) {
             Feature::Crash | Feature::PowerCutOfOne | Feature::LostDisk | Feature::SlowDisk | Feature::FullDisk => {
                 Excuse::NodeIsDown(node)
             }
-            Feature::Hang | Feature::Isolation => Excuse::NodeIsCutOff(node),
+            Feature::Hang | Feature::Isolation | Feature::ShortCuts => Excuse::NodeIsCutOff(node),
             _ => Excuse::Trouble,
         };
         let outage = excuse_outage(site, excuse, strike(site, fault, node, &mut rng));
@@ -119,6 +120,7 @@ async fn strike(site: &Site, fault: Feature, node: usize, rng: &mut SeededRng) {
         Feature::Isolation => cluster.isolate(node),
         Feature::BrokenLink => cluster.network.block_link(index(node), index(rng.pick(&others))),
         Feature::LinkResets => return reset_links(site, node, &others, rng).await,
+        Feature::ShortCuts => return refuse_links(site, node, &others, rng).await,
         Feature::SlowNode => {
             let delay_ms = rng.within(20..50);
             cluster.delay(node, &others, delay_ms);
@@ -153,6 +155,20 @@ async fn reset_links(site: &Site, node: usize, others: &[usize], rng: &mut Seede
         }
         site.cluster.sleep_ms(rng.within(100..400)).await;
     }
+}
+
+async fn refuse_links(site: &Site, node: usize, others: &[usize], rng: &mut SeededRng) {
+    let cluster = &site.cluster;
+    let timeout_ms = cluster.config.request_timeout_ms;
+    for _ in 0..3 {
+        for &other in others {
+            cluster.network.refuse(index(node), index(other));
+        }
+        cluster.sleep_ms(rng.within(10..timeout_ms / 2)).await;
+        cluster.network.heal_all();
+        cluster.sleep_ms(2 * timeout_ms).await;
+    }
+    cluster.until_in_sync().await;
 }
 
 async fn fill_disk(site: &Site, node: usize, duration_ms: u64) {

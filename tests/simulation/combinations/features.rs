@@ -110,6 +110,8 @@ features! {
     Messages 30,
     /// Each node has an administrator, and all of them change the same user and load the same libraries.
     Tables 30,
+    /// A fault: the connections of a node are refused for a moment, which must close no subscriber of another.
+    ShortCuts 22,
 
     // A new feature goes here. The place of a feature decides its random numbers, on which the scenarios rely.
 }
@@ -138,6 +140,7 @@ impl Feature {
             | Self::Isolation
             | Self::BrokenLink
             | Self::LinkResets
+            | Self::ShortCuts
             | Self::SlowNode
             | Self::ClockJump
             // A single node that grows changes its quorums, and with them what the judges may expect.

@@ -13,6 +13,7 @@
 //! no clocks are compared and no announcement can be late.
 
 mod delayed;
+mod deposits;
 mod events;
 mod feed;
 mod followers;
@@ -43,6 +44,7 @@ use crate::ring::NodeNumber;
 use crate::util::glob::{Case, Glob, matches};
 use crate::util::vec_map::VecMap;
 
+pub use deposits::{Deposit, Deposits};
 pub(crate) use events::EventSetting;
 pub use events::KeyEvent;
 pub use feed::{FeedClosed, MessageFeed};
@@ -104,6 +106,8 @@ pub struct Subscriptions {
     pub peer_counts: RwLock<VecMap<NodeNumber, PeerCounts>>,
     /// Notified when a peer has reported all of them. A `watch` would wake its waiters in a random order, which no simulation can repeat.
     pub peer_has_reported: Notify,
+    /// What this node is to tell others about messages that they may lack.
+    pub deposits: Deposits,
 }
 
 #[derive(Debug, Default)]
@@ -148,10 +152,16 @@ impl Subscriptions {
         self.count.store(registry.count(), Ordering::Release);
     }
 
+    /// Whether this node has no subscriber.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.count.load(Ordering::Acquire) == 0
+    }
+
     /// Delivers a message to this node's subscribers. Returns how many have got it: a client counts once for the channel
     /// and once for each of its patterns that match.
     pub fn deliver(&self, message: Message<'_>) -> u64 {
-        if self.count.load(Ordering::Acquire) == 0 { 0 } else { self.registry.lock().deliver(message) }
+        if self.is_empty() { 0 } else { self.registry.lock().deliver(message) }
     }
 
     /// What [`Self::deliver`] would return now.

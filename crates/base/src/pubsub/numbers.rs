@@ -76,23 +76,32 @@ pub(super) enum Arrival {
     AfterGap,
 }
 
-/// The latest process of each sender, and the last position that it is known to have used in each lane.
+/// How far each lane of each sender has arrived: that of its latest process, and that of the one before.
 #[derive(Debug, Default)]
-pub(super) struct ReceivedNumbers(VecMap<(NodeNumber, Lane), (Incarnation, u64)>);
+pub(super) struct ReceivedNumbers(VecMap<(NodeNumber, Lane), [Progress; 2]>);
+
+/// A process of a sender, and the last position that it is known to have used.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    incarnation: Incarnation,
+    last: u64,
+}
 
 impl ReceivedNumbers {
     /// Notes the arrival of the message with this number.
     #[inline]
     pub(super) fn note(&mut self, number: MessageNumber) -> Arrival {
-        let (incarnation, last) = self.0.get_or_insert_default((number.sender, number.lane));
-        if number.incarnation < *incarnation {
-            // A process that has ended sends nothing again.
+        let [latest, former] = self.0.get_or_insert_default((number.sender, number.lane));
+        if number.incarnation > latest.incarnation {
+            *former = std::mem::replace(latest, Progress { incarnation: number.incarnation, last: 0 });
+        }
+        let last = if number.incarnation == latest.incarnation {
+            &mut latest.last
+        } else if number.incarnation == former.incarnation {
+            &mut former.last
+        } else {
             return Arrival::InOrder;
-        }
-        if number.incarnation > *incarnation {
-            *incarnation = number.incarnation;
-            *last = 0;
-        }
+        };
         if number.position <= *last && !is_on(Mutation::RepeatedMessageIsDelivered) {
             return Arrival::Repeated;
         }
@@ -122,7 +131,9 @@ mod tests {
             (number(1, 5, AtOnce, 4), AfterGap),
             (number(1, 5, AtOnce, 3), Repeated),
             (number(1, 6, AtOnce, 1), InOrder),
+            (number(1, 5, AtOnce, 4), Repeated),
             (number(1, 5, AtOnce, 5), InOrder),
+            (number(1, 4, AtOnce, 1), InOrder),
             (number(1, 6, AtOnce, 2), InOrder),
             (number(1, 7, AtOnce, u64::MAX), AfterGap),
         ] {

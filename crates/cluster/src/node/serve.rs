@@ -1,7 +1,7 @@
 //! Passes each request of a peer to the part of the node that serves it.
 
 use ringkv_base::flush::FlushMarker;
-use ringkv_base::pubsub::{Message, MessageNumber, SubscriptionQuery};
+use ringkv_base::pubsub::{Deposit, Message, MessageNumber, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -105,6 +105,7 @@ impl Node {
             PeerRequest::RandomKey { random, nodes } => replica.random_key_for_peer(random, &nodes, now).encode(out),
             PeerRequest::Publish(message, number) => self.deliver(message, number).encode(out),
             PeerRequest::LastMessage(number) => self.check_last_message(number).encode(out),
+            PeerRequest::Deposit(deposit) => self.keep_deposit(deposit).encode(out),
             PeerRequest::Subscriptions(query) => self.find_subscriptions(&query).encode(out),
             PeerRequest::SlotDigests(slots) => replica.slot_digests(&slots, now).encode(out),
             PeerRequest::SlotChanges(question) => replica.slot_changes(question, now).encode(out),
@@ -167,6 +168,11 @@ impl Node {
 
     fn check_last_message(&self, number: MessageNumber) -> PeerReply {
         self.subscriptions.check_last_number(number);
+        PeerReply::Ok
+    }
+
+    fn keep_deposit(&self, deposit: Deposit) -> PeerReply {
+        self.subscriptions.deposits.add(deposit, tokio::time::Instant::now());
         PeerReply::Ok
     }
 

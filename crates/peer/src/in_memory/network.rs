@@ -76,6 +76,8 @@ struct NetworkState {
     cuts: BTreeSet<(NodeNumber, NodeNumber)>,
     /// Links on which nothing is delivered, by the node that dials and its peer.
     blocked_links: BTreeSet<(NodeNumber, NodeNumber)>,
+    /// Links whose connections are refused, in the same form.
+    refused_links: BTreeSet<(NodeNumber, NodeNumber)>,
     /// How often the connections of each link were reset.
     resets: VecMap<(NodeNumber, NodeNumber), u64>,
     /// Delays that are not zero.
@@ -111,6 +113,9 @@ impl Endpoint {
         if !network.is_open(self.node, peer) {
             return std::future::pending().await;
         }
+        if network.0.state.lock().refused_links.contains(&(self.node, peer)) {
+            return Err(ErrorKind::ConnectionRefused.into());
+        }
         let accept = network.0.state.lock().nodes.get(&peer).and_then(|host| host.listener.clone());
         let accept = accept.filter(|_| id.processes[0] == Some(self.process_id));
         let session = accept.and_then(|accept| accept()).ok_or(ErrorKind::ConnectionRefused)?;
@@ -139,6 +144,7 @@ impl InMemoryNetwork {
             nodes: VecMap::new(),
             cuts: BTreeSet::new(),
             blocked_links: BTreeSet::new(),
+            refused_links: BTreeSet::new(),
             resets: VecMap::new(),
             delays: VecMap::new(),
             faults: FaultRates::default(),
@@ -208,6 +214,14 @@ impl InMemoryNetwork {
         self.change(|state| *state.resets.get_or_insert_default((from, to)) += 1);
     }
 
+    /// Resets the connections between `a` and `b` and refuses new ones, as a proxy does while it restarts.
+    pub fn refuse(&self, a: NodeNumber, b: NodeNumber) {
+        for (from, to) in [(a, b), (b, a)] {
+            self.change(|state| state.refused_links.insert((from, to)));
+            self.reset_link(from, to);
+        }
+    }
+
     /// Whether messages pass in both directions on the connections that `from` makes to `to`.
     pub(super) fn is_open(&self, from: NodeNumber, to: NodeNumber) -> bool {
         let state = self.0.state.lock();
@@ -226,12 +240,12 @@ impl InMemoryNetwork {
         self.connection_id(id.dialler, id.peer) == *id
     }
 
-    /// Undoes every cut and block between `a` and `b`.
+    /// Undoes every cut, block and refusal between `a` and `b`.
     pub fn heal(&self, a: NodeNumber, b: NodeNumber) {
         self.heal_where(|pair| pair == (a, b) || pair == (b, a));
     }
 
-    /// Undoes every cut and block.
+    /// Undoes every cut, block and refusal.
     pub fn heal_all(&self) {
         self.heal_where(|_| true);
     }
@@ -240,6 +254,7 @@ impl InMemoryNetwork {
         self.change(|state| {
             state.cuts.retain(|&pair| !is_healed(pair));
             state.blocked_links.retain(|&pair| !is_healed(pair));
+            state.refused_links.retain(|&pair| !is_healed(pair));
         });
     }
 

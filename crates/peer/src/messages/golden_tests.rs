@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::database::Database;
 use ringkv_base::flush::{FlushMarker, FlushMarkers};
-use ringkv_base::pubsub::{Lane, Message, MessageNumber, NameFilter, SubscriptionKind, SubscriptionQuery};
+use ringkv_base::pubsub::{Deposit, Lane, Message, MessageNumber, NameFilter, SubscriptionKind, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
@@ -572,6 +572,7 @@ fn messages_to_subscribers_keep_their_bytes() {
         ("publish-to-shard-channel", PeerRequest::Publish(message(true), None)),
         ("publish-with-number", PeerRequest::Publish(message(false), Some(message_number()))),
         ("last-message", PeerRequest::LastMessage(message_number())),
+        ("deposit", PeerRequest::Deposit(Deposit { receiver: NodeNumber(1), number: message_number() })),
         ("channels", query(SubscriptionKind::Channel, NameFilter::Any)),
         ("matching-shard-channels", query(SubscriptionKind::ShardChannel, NameFilter::Matching(b"a*"))),
         ("named-patterns", query(SubscriptionKind::Pattern, NameFilter::Names(vec![b"a*", b"MATCH"]))),

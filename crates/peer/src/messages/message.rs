@@ -167,6 +167,17 @@ impl PeerMessage {
         self.keeps_publish_order
     }
 
+    /// Whether a link that is down for a moment holds it (`transport/held_messages.rs`).
+    #[inline]
+    pub(crate) fn outlasts_cut(&self) -> bool {
+        self.is_repeatable && self.keeps_publish_order
+    }
+
+    /// A message that [outlasts a cut](Self::outlasts_cut), from the `bytes` of its `count` requests.
+    pub(crate) fn taken_back(bytes: Vec<u8>, count: u32) -> Self {
+        Self { bytes, count, is_repeatable: true, keeps_publish_order: true, ..Self::default() }
+    }
+
     pub(crate) fn allows_reordering(&self) -> bool {
         self.allows_reordering
     }

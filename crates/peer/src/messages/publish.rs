@@ -2,17 +2,22 @@
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::pubsub::{Message, MessageNumber, NameFilter, SubscriberCount, SubscriptionKind, SubscriptionQuery};
+use ringkv_base::pubsub::{
+    Deposit, Message, MessageNumber, NameFilter, SubscriberCount, SubscriptionKind, SubscriptionQuery,
+};
+use ringkv_base::ring::NodeNumber;
 
 use super::request::PeerRequest;
 use super::wire::{
-    ParseError, bulk_number, encode_words, parse_message_number, parse_number, wrong_argument, wrong_arguments,
+    ParseError, begin_request, bulk_number, encode_words, number_of, parse_message_number, parse_number,
+    wrong_argument, wrong_arguments,
 };
 
 /// The first element of the reply to `RSUBS`.
 pub(super) const SUBSCRIBERS: &[u8] = b"SUBS";
 
 const LAST: &[u8] = b"LAST";
+const DEPOSIT: &[u8] = b"DEPOSIT";
 const CHANNELS: &[u8] = b"CHANNELS";
 const PATTERNS: &[u8] = b"PATTERNS";
 const SHARD_CHANNELS: &[u8] = b"SHARD";
@@ -37,11 +42,22 @@ pub(super) fn encode_last_number(number: MessageNumber, out: &mut Vec<u8>) {
     encode_words(&[b"RPUBLISH", LAST], &[&number.to_bytes()], out);
 }
 
+/// Appends `RPUBLISH DEPOSIT receiver number`.
+pub(super) fn encode_deposit(Deposit { receiver, number }: Deposit, out: &mut Vec<u8>) {
+    begin_request(&[b"RPUBLISH", DEPOSIT], 2, out);
+    bulk_number(receiver.0.into(), out);
+    reply::bulk(out, &number.to_bytes());
+}
+
 /// Reads the arguments of `RPUBLISH`.
 pub(super) fn parse_request<'a>(args: &[&'a [u8]]) -> Result<PeerRequest<'a>, ParseError> {
     match *args {
         [number, kind, channel, payload] => {
             Ok(PeerRequest::Publish(parse_message(kind, channel, payload)?, Some(parse_message_number(number)?)))
+        }
+        [DEPOSIT, receiver, number] => {
+            let receiver = NodeNumber(number_of("node", receiver)?);
+            Ok(PeerRequest::Deposit(Deposit { receiver, number: parse_message_number(number)? }))
         }
         [kind, channel, payload] => Ok(PeerRequest::Publish(parse_message(kind, channel, payload)?, None)),
         [LAST, number] => parse_message_number(number).map(PeerRequest::LastMessage),
@@ -133,6 +149,7 @@ mod tests {
             ("RPUBLISH FOO c m", "'FOO' is not a kind of channel"),
             ("RPUBLISH 1 CHANNELS c m", "'1' is not a number of a message"),
             ("RPUBLISH LAST 1", "'1' is not a number of a message"),
+            ("RPUBLISH DEPOSIT 1 1", "'1' is not a number of a message"),
             ("RSUBS", "wrong arguments for 'RSUBS'"),
             ("RSUBS FOO", "'FOO' is not a kind of channel"),
             ("RSUBS CHANNELS MATCH", "wrong arguments for 'RSUBS'"),

@@ -7,7 +7,7 @@
 use ringkv_base::codec::{Request, reply};
 use ringkv_base::database::Database;
 use ringkv_base::flush::FlushMarker;
-use ringkv_base::pubsub::{Message, MessageNumber, SubscriptionQuery};
+use ringkv_base::pubsub::{Deposit, Message, MessageNumber, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
@@ -176,6 +176,8 @@ pub enum PeerRequest<'a> {
     Publish(Message<'a>, Option<MessageNumber>),
     /// The number of the last message that the sender has had for the receiver: `RPUBLISH LAST number`.
     LastMessage(MessageNumber),
+    /// The number of a message that a third node may lack: `RPUBLISH DEPOSIT node number`.
+    Deposit(Deposit),
     /// PUBSUB asks for names that have subscribers: `RSUBS`, see `publish.rs`.
     Subscriptions(SubscriptionQuery<'a>),
     /// FLUSHALL: drop every record older than `version`, and refuse such records from now on:
@@ -318,6 +320,7 @@ impl<'a> PeerRequest<'a> {
             Self::Steps(steps) => steps.encode(out),
             Self::Publish(message, number) => publish::encode_message(message, *number, out),
             Self::LastMessage(number) => publish::encode_last_number(*number, out),
+            Self::Deposit(deposit) => publish::encode_deposit(*deposit, out),
             Self::Subscriptions(query) => publish::encode_query(query, out),
             Self::Flush { version, is_committed } => encode_flush(None, *version, *is_committed, out),
             Self::FlushDatabase { database, version, is_committed } => {

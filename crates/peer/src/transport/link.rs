@@ -12,12 +12,14 @@ use std::time::Duration;
 use bytes::BufMut;
 use parking_lot::Mutex;
 use ringkv_base::codec::DecodeLimits;
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::WallClock;
 use ringkv_base::timeouts::FOUNDER_DIAL_INTERVAL;
 use ringkv_base::tls::Tls;
 use ringkv_base::util::threads::Threads;
 use ringkv_base::util::wakeups::when_woken;
+use ringkv_base::version::Incarnation;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -27,6 +29,7 @@ use super::backoff::Backoff;
 use super::clock_probe::{self, ClockSample};
 use super::dial::{Connection, dial};
 use super::health::TICKS_PER_TIMEOUT;
+use super::held_messages::HeldMessages;
 use super::link_status::LinkStatusCell;
 use super::moving_stream::MovingStream;
 use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply, Wake};
@@ -104,6 +107,8 @@ pub(crate) struct Link {
     options: LinkOptions,
     /// The queues of the current connection; `None` before the handshake is done.
     pub(crate) pipeline: Mutex<Option<Pipeline>>,
+    /// The messages for subscribers while there is no connection. Whoever needs both locks takes `pipeline` first.
+    pub(super) held: Mutex<HeldMessages>,
     /// Large values to be sent or fetched in chunks.
     pub(crate) transfers: TransferQueue,
     /// Tells the writer that something is queued.
@@ -121,6 +126,7 @@ impl Link {
             status_cell,
             options,
             pipeline: Mutex::new(None),
+            held: Mutex::default(),
             transfers: TransferQueue::default(),
             writer_wakeup: Notify::new(),
             timer_wakeup: Notify::new(),
@@ -134,6 +140,7 @@ impl Link {
         match dial(&self.status_cell, &self.options).await {
             Err(error) => {
                 self.status_cell.connect_failed(&error);
+                self.held.lock().expire(Instant::now());
                 if error.is_refused() && self.status_cell.node().is_founder(self.status_cell.peer()) {
                     wait_max = FOUNDER_DIAL_INTERVAL;
                 }
@@ -151,14 +158,55 @@ impl Link {
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
-        *self.pipeline.lock() = Some(Pipeline::new(hello_reply.incarnation));
+        let mut guard = self.pipeline.lock();
+        let pipeline = guard.insert(Pipeline::new(hello_reply.incarnation));
+        for message in self.held.lock().take_for(hello_reply.incarnation, Instant::now()) {
+            self.queue_unawaited(pipeline, message);
+        }
+        drop(guard);
         self.status_cell.connected(hello_reply, clock);
+    }
+
+    fn queue_unawaited(&self, pipeline: &mut Pipeline, message: PeerMessage) {
+        let (nobody, _) = oneshot::channel();
+        self.wake(pipeline.push(message, (nobody.into(), Vec::new())));
+    }
+
+    /// Takes the queues of a connection that has ended, and begins to hold the messages for subscribers. After a timeout
+    /// these have waited long enough.
+    fn take_pipeline(&self, fault: &LinkFault) -> Option<Pipeline> {
+        let mut guard = self.pipeline.lock();
+        let mut pipeline = guard.take()?;
+        let mut held = HeldMessages::default();
+        if *fault != LinkFault::TimedOut && !is_on(Mutation::ShortCutDropsMessages) {
+            let now = Instant::now();
+            held = HeldMessages::new(self.status_cell.incarnation(), now + self.options.timeout(&self.status_cell));
+            for message in pipeline.take_back_for_subscribers() {
+                held.add(message, now, self.options.queue_bytes_max);
+            }
+        }
+        *self.held.lock() = held;
+        Some(pipeline)
+    }
+
+    /// The response to a message for a link that is down. A message for subscribers is held, or queued if the link is
+    /// just coming up.
+    #[cold]
+    fn refuse(&self, message: PeerMessage) -> PeerResponse {
+        if !message.outlasts_cut() {
+            return PeerResponse::unsent(LinkFault::Down, message);
+        }
+        match &mut *self.pipeline.lock() {
+            Some(pipeline) => self.queue_unawaited(pipeline, message),
+            None => self.held.lock().add(message, Instant::now(), self.options.queue_bytes_max),
+        }
+        PeerResponse::new(Incarnation::default(), Vec::new(), Some(LinkFault::Down))
     }
 
     /// Closes the connection: first no message is accepted, then the link is reported as down, then all pending
     /// exchanges end. A hundred thousand of them may have no waiting sender, and each of these is stored as hints.
     async fn close(&self, fault: &LinkFault) {
-        let Some(pipeline) = self.pipeline.lock().take() else { return };
+        let Some(pipeline) = self.take_pipeline(fault) else { return };
         let last_reply_ticks = u32::try_from(pipeline.liveness().last_reply_ticks).unwrap_or(u32::MAX);
         self.status_cell.disconnected(fault, self.options.tick(&self.status_cell) * last_reply_ticks);
         self.transfers.close();
@@ -313,16 +361,19 @@ impl Link {
     /// The same for any recipient. Returns the response if the message cannot be queued.
     pub(super) fn queue_for(&self, message: PeerMessage, recipient: Recipient) -> Result<(), PeerResponse> {
         if self.status_cell.state() == LinkState::Down {
-            return Err(PeerResponse::unsent(LinkFault::Down, message));
+            return Err(self.refuse(message));
         }
         let replies = Vec::with_capacity(message.len());
-        let wake = match &mut *self.pipeline.lock() {
-            None => return Err(PeerResponse::unsent(LinkFault::Down, message)),
-            Some(pipeline) if !pipeline.has_room(self.options.queue_bytes_max) => {
-                return Err(PeerResponse::unsent(LinkFault::Overloaded, message));
-            }
-            Some(pipeline) => pipeline.push(message, (recipient, replies)),
+        let mut guard = self.pipeline.lock();
+        let Some(pipeline) = &mut *guard else {
+            drop(guard);
+            return Err(self.refuse(message));
         };
+        if !pipeline.has_room(self.options.queue_bytes_max) {
+            return Err(PeerResponse::unsent(LinkFault::Overloaded, message));
+        }
+        let wake = pipeline.push(message, (recipient, replies));
+        drop(guard);
         self.wake(wake);
         Ok(())
     }

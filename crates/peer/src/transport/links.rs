@@ -9,6 +9,7 @@ use ringkv_base::topology::{Member, Versioned};
 use ringkv_base::util::task;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_base::version::Incarnation;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -116,6 +117,14 @@ impl NodeCommunicator for RespCommunicator {
 
     fn has_publish_backlog(&self, to: NodeNumber) -> bool {
         self.find(to).is_some_and(|link| link.transfers.has_publish_backlog())
+    }
+
+    fn holds_messages(&self, to: NodeNumber) -> bool {
+        self.find(to).is_some_and(|link| link.held.lock().is_holding(Instant::now()))
+    }
+
+    fn copy_held_messages(&self, to: NodeNumber) -> Vec<PeerMessage> {
+        self.find(to).map(|link| link.held.lock().copy_new()).unwrap_or_default()
     }
 
     fn is_fetching_value(&self, to: NodeNumber) -> bool {

@@ -4,6 +4,7 @@ pub(super) mod backoff;
 mod clock_probe;
 pub(super) mod dial;
 pub(super) mod health;
+mod held_messages;
 pub(super) mod link;
 pub(super) mod link_status;
 pub(super) mod links;

@@ -96,6 +96,7 @@ struct PendingExchange {
     /// The message, if it is repeatable, or if its sender wants it back in case of a fault.
     message: Option<MessageBytes>,
     is_repeatable: bool,
+    outlasts_cut: bool,
     /// The number of replies that have not come.
     missing: usize,
     /// The length of the message. Once the writer has taken it, the value of [`Pipeline::written`] at its end.
@@ -247,6 +248,7 @@ impl Pipeline {
         self.ends_with_notice = message.has_notices();
         let (missing, returns_unacked) = (message.len(), message.returns_unacked());
         let is_repeatable = message.is_repeatable();
+        let outlasts_cut = message.outlasts_cut();
         let before = self.outgoing.remaining();
         let pushed = match message.has_large() {
             false => self.outgoing.push(message.into_bytes()),
@@ -266,6 +268,7 @@ impl Pipeline {
             replies,
             message: (returns_unacked | is_repeatable).then_some(pushed),
             is_repeatable,
+            outlasts_cut,
             missing,
             end,
             queued_at: self.now,
@@ -328,6 +331,7 @@ impl Pipeline {
             replies,
             message: None,
             is_repeatable: false,
+            outlasts_cut: false,
             missing: 1,
             end,
             queued_at,
@@ -473,6 +477,15 @@ impl Pipeline {
         self.is_timer_running = false;
         self.ends_with_notice = true;
         lost.into_iter().filter_map(|exchange| exchange.finish(Some(fault.clone()), self.incarnation)).collect()
+    }
+
+    /// Takes the messages for subscribers that are neither answered nor overdue, in their order. The connection must be closed next.
+    pub(super) fn take_back_for_subscribers(&mut self) -> impl Iterator<Item = PeerMessage> {
+        let open = self.sent.iter_mut().chain(&mut self.queued).filter(|exchange| exchange.recipient.is_some());
+        open.filter(|exchange| exchange.outlasts_cut).filter_map(|exchange| {
+            let count = u32::try_from(exchange.missing + exchange.replies.len()).ok()?;
+            Some(PeerMessage::taken_back(Bytes::from(exchange.message.take()?).into(), count))
+        })
     }
 
     /// Closes the connection. Exchanges that were sent end with `fault`, the others as not sent.

@@ -13,7 +13,9 @@ use ringkv_base::pubsub::{Message, MessageNumber};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::{boxed, join_all};
 use ringkv_base::version::Version;
-use ringkv_peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, RelayRequest, ServerRequest};
+use ringkv_peer::{
+    Exchange, Health, LedgerRequest, LinkState, PeerMessage, PeerReply, PeerRequest, RelayRequest, ServerRequest,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::codec::Decoder;
 
@@ -35,7 +37,7 @@ pub struct NoAnswer(pub(super) String);
 
 /// A question that was sent to a third node.
 #[derive(Debug)]
-pub(super) struct Relayed {
+pub(in crate::coordinator) struct Relayed {
     relay: NodeNumber,
     accepted: Exchange,
     answer: AwaitedAnswer,
@@ -117,7 +119,8 @@ impl AllNodes<'_> {
         }
         match self.relay_to(node) {
             Some(relay) => {
-                self.answer_to(self.send_through(relay, node, request, |ask| peers.exchange(relay, ask))).await
+                let question = self.send_through(relay, node, encode(request), |ask| peers.exchange(relay, ask));
+                self.answer_to(question).await
             }
             None if self.is_behind_broken_link(node) => Attempt::Failed,
             None => Attempt::Down,
@@ -132,24 +135,19 @@ impl AllNodes<'_> {
         self.0.linked_nodes().filter(can_relay).min_by_key(|&relay| replica.slow_nodes.contains(relay))
     }
 
-    /// Has `relay` ask `node`. `send` hands the message to the link.
+    /// Has `relay` send the `encoded` request to `node`. `send` hands the message to the link.
     pub(super) fn send_through(
         self,
         relay: NodeNumber,
         node: NodeNumber,
-        request: &PeerRequest<'_>,
+        encoded: Bytes,
         send: impl FnOnce(PeerMessage) -> Exchange,
     ) -> Relayed {
         let id = self.0.replica.next_id();
         let answer = self.0.relayed_questions.open(id);
-        let mut encoded = Vec::new();
-        request.encode(&mut encoded);
         let ask = PeerRequest::Server(ServerRequest::Relayed(RelayRequest::Ask { id, node, request: b"" }));
         let mut message = PeerMessage::new();
-        message.push_with_args(&ask, &[encoded.into()]);
-        if matches!(request, PeerRequest::Publish(..) | PeerRequest::LastMessage(_)) {
-            message.keep_publish_order();
-        }
+        message.push_with_args(&ask, &[encoded]);
         Relayed { relay, accepted: send(message), answer }
     }
 
@@ -193,13 +191,17 @@ impl AllNodes<'_> {
     fn pass_on(self, peer: NodeNumber, id: Version, node: NodeNumber, request: PeerRequest<'_>) -> PeerReply {
         let ConsistentHashingKvStore { replica, peers, .. } = self.0;
         let health = if self.others().any(|other| other == node) { peers.health(node) } else { Health::Down };
+        let is_for_subscribers = matches!(
+            request,
+            PeerRequest::Publish(..) | PeerRequest::LastMessage(_) | PeerRequest::Ledger(LedgerRequest::Publish { .. })
+        );
         let message = match request {
             _ if health == Health::Down => return PeerReply::Missing,
-            PeerRequest::Publish(..) | PeerRequest::LastMessage(_) if !replica.is_linked(peer) => {
+            _ if is_for_subscribers && !replica.is_linked(peer) => {
                 drop(peers.exchange(node, encode_for_subscribers(&request)));
                 return PeerReply::no_link_to_sender();
             }
-            PeerRequest::Publish(..) | PeerRequest::LastMessage(_) => encode_for_subscribers(&request),
+            _ if is_for_subscribers => encode_for_subscribers(&request),
             // The peer has waited a whole timeout for it, and this node is about to.
             _ if health == Health::Suspect && !replica.broken_links.contains(peer, node) => return PeerReply::Missing,
             _ if !replica.is_linked(peer) => {
@@ -225,8 +227,15 @@ impl AllNodes<'_> {
     }
 }
 
+/// A request as a third node passes it on.
+pub(super) fn encode(request: &PeerRequest<'_>) -> Bytes {
+    let mut encoded = Vec::new();
+    request.encode(&mut encoded);
+    encoded.into()
+}
+
 /// Encodes a request that brings a message for subscribers, or the last number of these. A large message is copied.
-pub(super) fn encode_for_subscribers(request: &PeerRequest<'_>) -> PeerMessage {
+pub(in crate::coordinator) fn encode_for_subscribers(request: &PeerRequest<'_>) -> PeerMessage {
     let mut encoded = PeerMessage::with_capacity(PUBLISH_BYTES);
     match *request {
         PeerRequest::Publish(message, number) if message.payload.len() >= LARGE_BULK_BYTES => {

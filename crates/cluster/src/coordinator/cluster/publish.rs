@@ -8,6 +8,7 @@
 //! Only the publisher waits: the message has left by then. A node that hangs costs it one timeout in all. A slow one would cost
 //! it something with each message, so that one reports its numbers of subscribers instead.
 
+mod deposits;
 pub(in crate::coordinator) mod numbering;
 mod removals;
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::LARGE_BULK_BYTES;
-use ringkv_base::pubsub::{Lane, Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
+use ringkv_base::pubsub::{Lane, Message, MessageNumber, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest};
 use smallvec::SmallVec;
@@ -38,9 +39,25 @@ pub struct PendingPublish {
     /// The subscribers of this node and of slow ones.
     known: u64,
     sent_at: Instant,
-    exchanges: SmallVec<[(NodeNumber, Exchange); 2]>,
+    lane: Lane,
+    /// Each ends with the count of its receiver, or with the OK of a depositary.
+    exchanges: SmallVec<[(Addressee, Exchange); 2]>,
     /// For the nodes behind broken links.
-    relayed: Vec<Relayed>,
+    relayed: Vec<(Addressee, Relayed)>,
+}
+
+/// A node that a message is for.
+#[derive(Clone, Copy, Debug)]
+struct Addressee {
+    node: NodeNumber,
+    /// The position of the message in its lane; 0 if it has no number.
+    position: u64,
+}
+
+impl Addressee {
+    fn new(node: NodeNumber, number: Option<MessageNumber>) -> Self {
+        Self { node, position: number.map_or(0, |number| number.position) }
+    }
 }
 
 /// How the subscribers of slow nodes are found.
@@ -65,6 +82,13 @@ impl PendingPublish {
     #[must_use]
     pub fn known_count(&self) -> Option<u64> {
         (self.exchanges.is_empty() && self.relayed.is_empty()).then_some(self.known)
+    }
+
+    /// Waits for the depositaries of a node in place of that node.
+    #[cold]
+    fn deposit(&mut self, numbering: Numbering<'_>, addressee: Addressee) {
+        let deposits = numbering.deposit(addressee.node, self.lane);
+        self.exchanges.extend(deposits.into_iter().map(|(_, exchange)| (addressee, exchange)));
     }
 }
 
@@ -99,7 +123,7 @@ impl ConsistentHashingKvStore {
     fn start_publish_in(&self, lane: Lane, message: Message<'_>) -> PendingPublish {
         let sent_at = Instant::now();
         let is_large = message.payload.len() >= LARGE_BULK_BYTES;
-        let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), relayed: Vec::new() };
+        let mut pending = PendingPublish { known: 0, sent_at, lane, exchanges: SmallVec::new(), relayed: Vec::new() };
         let mut large_payload = None;
         let numbering = Numbering(self);
         for node in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
@@ -107,28 +131,41 @@ impl ConsistentHashingKvStore {
                 continue;
             }
             if self.peers.link_state(node) == LinkState::Down {
-                let relay = |number| numbering.relay(node, lane, &PeerRequest::Publish(message, number));
-                pending.relayed.extend(numbering.with_next(node, lane, relay));
+                self.publish_without_link(node, message, &mut pending);
                 continue;
             }
-            let exchange = numbering.with_next(node, lane, |number| {
+            let (addressee, exchange) = numbering.with_next(node, lane, |number| {
                 let encoded = if is_large {
                     let payload = large_payload.get_or_insert_with(|| Bytes::copy_from_slice(message.payload));
                     encode_large_message(message, number, payload)
                 } else {
                     encode_for_subscribers(&PeerRequest::Publish(message, number))
                 };
-                numbering.send(node, lane, encoded)
+                (Addressee::new(node, number), numbering.send(node, lane, encoded))
             });
             if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
             {
                 pending.known += there as u64;
+                pending.deposit(numbering, addressee);
             } else {
-                pending.exchanges.push((node, exchange));
+                pending.exchanges.push((addressee, exchange));
             }
         }
         pending.known += self.node.subscriptions.deliver(message);
         pending
+    }
+
+    #[cold]
+    fn publish_without_link(&self, node: NodeNumber, message: Message<'_>, pending: &mut PendingPublish) {
+        let numbering = Numbering(self);
+        let (addressee, question) = numbering.with_next(node, pending.lane, |number| {
+            let question = numbering.send_without_link(node, pending.lane, &PeerRequest::Publish(message, number));
+            (Addressee::new(node, number), question)
+        });
+        match question {
+            Some(question) => pending.relayed.push((addressee, question)),
+            None => pending.deposit(numbering, addressee),
+        }
     }
 
     /// Serves the `RRELAY` with which a node of 0.6.0 has a message passed on. It is lost if the link is down.
@@ -217,18 +254,23 @@ impl ConsistentHashingKvStore {
 
     /// Waits until each other node has counted the subscribers that got a message, or is down.
     pub async fn count_receivers(&self, pending: PendingPublish) -> u64 {
-        let PendingPublish { known: mut count, sent_at, exchanges, relayed } = pending;
-        for (node, exchange) in exchanges {
-            match exchange.await.replies.pop() {
+        let PendingPublish { known: mut count, sent_at, lane, exchanges, relayed } = pending;
+        let deposit =
+            |Addressee { node, position }| Box::pin(Numbering(self).deposit_after_failure(node, lane, position));
+        for (addressee, exchange) in exchanges {
+            let reply = exchange.await.replies.pop();
+            match reply {
                 Some(PeerReply::Integer(there)) => count += there,
-                Some(PeerReply::Missing) => self.idle_nodes.insert(node, sent_at),
-                // If the message is lost with the link, that node closes its subscribers.
-                Some(_) | None => {}
+                Some(PeerReply::Missing) => self.idle_nodes.insert(addressee.node, sent_at),
+                Some(PeerReply::Ok) => {}
+                Some(_) | None => deposit(addressee).await,
             }
         }
-        for question in relayed {
-            if let Attempt::Answered(PeerReply::Integer(there)) = Box::pin(AllNodes(self).answer_to(question)).await {
-                count += there;
+        for (addressee, question) in relayed {
+            match Box::pin(AllNodes(self).answer_to(question)).await {
+                Attempt::Answered(PeerReply::Integer(there)) => count += there,
+                Attempt::Answered(PeerReply::Missing) => {}
+                _ => deposit(addressee).await,
             }
         }
         count

@@ -1,4 +1,4 @@
-//! Publishes the messages of transactions and scripts once, also if their proposer dies.
+//! Publishes the messages and keyspace events of updates once, also if their proposer dies.
 //!
 //! The messages are in the ledger's entry, and the replies wait until the other nodes have them. So either the client's node has a
 //! reply and the messages have arrived, or it has the request decided, and whoever decides it publishes them again. A node delivers
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringkv_base::binary::{put_bytes, take_all, take_bytes, take_flag};
 use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::pubsub::{Message, OwnedMessage};
+use ringkv_base::pubsub::{Lane, Message, OwnedMessage};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Version;
 use ringkv_peer::{Health, PeerReply};
@@ -18,7 +18,7 @@ use ringkv_peer::{Health, PeerReply};
 use tokio::time::Instant;
 
 use super::questions::Questions;
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{ConsistentHashingKvStore, Numbering};
 
 /// The most bytes of the messages of one attempt.
 const BYTES_MAX: usize = 8 << 20;
@@ -45,7 +45,8 @@ impl Publication {
         (!out.is_empty()).then(|| Self { ballot, messages: out.into() })
     }
 
-    /// Sends it to all nodes that may have subscribers. The future ends when those have it that are neither slow nor silent.
+    /// Sends it to all nodes that may have subscribers. The future ends when those have it that are neither slow nor silent,
+    /// and the numbers for the others are deposited.
     pub(in crate::coordinator) fn publish(
         &self,
         coordinator: &Arc<ConsistentHashingKvStore>,
@@ -59,15 +60,20 @@ impl Publication {
                 && !replica.slow_nodes.contains(node)
                 && !is_on(Mutation::ReplyOvertakesMessages)
         };
-        let (awaited, others): (Vec<_>, Vec<_>) = nodes.partition(is_awaited);
-        drop(Questions::publish(coordinator, others, self.ballot, &self.messages));
-        let mut questions = Questions::publish(coordinator, awaited, self.ballot, &self.messages);
+        let (mut awaited, others): (Vec<_>, Vec<_>) = nodes.partition(is_awaited);
+        drop(Questions::publish(coordinator, &others, self.ballot, &self.messages));
+        let mut questions = Questions::publish(coordinator, &awaited, self.ballot, &self.messages);
+        let depositaries = Numbering(coordinator).deposit_for(others, Lane::AfterDisk);
         let coordinator = Arc::clone(coordinator);
         async move {
             while let Some((node, answer)) = questions.next(&coordinator).await {
+                awaited.retain(|&other| other != node);
                 if let PeerReply::Missing = answer {
                     coordinator.idle_nodes.insert(node, sent_at);
                 }
+            }
+            for depositaries in [depositaries, Numbering(&coordinator).deposit_for(awaited, Lane::AfterDisk)] {
+                drop(depositaries.replies(coordinator.until_suspect()).await);
             }
         }
     }

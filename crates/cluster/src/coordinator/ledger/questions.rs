@@ -8,6 +8,7 @@ use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{LedgerRequest, PeerMessage, PeerReply, PeerRequest};
 
 use super::serve::serve;
+use crate::coordinator::cluster::all_nodes::encode_for_subscribers;
 use crate::coordinator::{ConsistentHashingKvStore, Numbering};
 use crate::replica::{FanOut, Patience};
 
@@ -42,23 +43,24 @@ impl Questions {
     /// Sends the encoded `messages` of an attempt to each of these nodes. This node may be among them.
     pub(super) fn publish(
         coordinator: &ConsistentHashingKvStore,
-        nodes: Vec<NodeNumber>,
+        nodes: &[NodeNumber],
         ballot: Version,
         messages: &[u8],
     ) -> Self {
         let mut questions = Self { own_answer: None, others: FanOut::default() };
         let request = |number| LedgerRequest::Publish { ballot, messages, number };
         let numbering = Numbering(coordinator);
-        for node in nodes {
+        for &node in nodes {
             if node == coordinator.replica.number {
                 questions.own_answer = Some(serve(coordinator, node, &request(None)));
                 continue;
             }
             numbering.with_next(node, Lane::AfterDisk, |number| {
+                let request = PeerRequest::Ledger(request(number));
                 if coordinator.incarnation_of(node).is_some() {
-                    let mut message = PeerMessage::from(PeerRequest::Ledger(request(number)));
-                    message.keep_publish_order();
-                    questions.others.add(node, numbering.send(node, Lane::AfterDisk, message.repeatable()));
+                    questions.others.add(node, numbering.send(node, Lane::AfterDisk, encode_for_subscribers(&request)));
+                } else if number.is_some() {
+                    drop(numbering.send_without_link(node, Lane::AfterDisk, &request));
                 }
             });
         }

@@ -289,6 +289,7 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(..)
             | PeerRequest::LastMessage(_)
+            | PeerRequest::Deposit(_)
             | PeerRequest::Ledger(
                 LedgerRequest::Publish { .. }
                     | LedgerRequest::Floor(_)

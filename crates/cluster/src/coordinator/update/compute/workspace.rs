@@ -188,15 +188,17 @@ impl Workspace {
         self.stored_bytes
     }
 
-    /// The messages as the ledgers keep them, if the group has a transaction or a script. Keyspace events of single commands are not worth the wait.
+    /// The messages as the ledgers keep them, unless no update of the group has an id under which its outcome could be asked for.
     pub(in crate::coordinator::update) fn publication(
         &self,
         ballot: Version,
         updates: &[QueuedUpdate],
     ) -> Option<Publication> {
-        let has_program =
-            |update: &QueuedUpdate| update.id.is_some() && update.command.members().iter().any(Update::is_program);
-        (!self.messages.is_empty() && updates.iter().any(has_program))
+        let is_recorded = |update: &QueuedUpdate| {
+            update.id.is_some()
+                && (!is_on(Mutation::EventsDieWithProposer) || update.command.members().iter().any(Update::is_program))
+        };
+        (!self.messages.is_empty() && updates.iter().any(is_recorded))
             .then(|| Publication::of(ballot, &self.messages))?
     }
 
