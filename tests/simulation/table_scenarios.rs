@@ -6,7 +6,8 @@ use ringkv::config::AppendFsync;
 use ringkv::coordinator::{QuorumError, TableChange};
 use ringkv::mutation::Mutation;
 use ringkv::peer::{PeerRequest, ServerRequest, TurnRequest, TurnStep};
-use ringkv::version::Hlc;
+use ringkv::value::wire::{put_bytes, put_number};
+use ringkv::version::{Hlc, Version};
 use tokio::time::timeout;
 
 use crate::support::cluster::{Setup, TestCluster, index};
@@ -19,6 +20,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::TurnTakesEarlierTime => Some(a_change_outranks_that_of_an_earlier_turn_which_it_cannot_learn),
         Mutation::LapsedTurnSucceeds => Some(a_change_whose_turn_has_lapsed_is_not_acknowledged),
         Mutation::MinorityChangesTable => Some(a_minority_changes_nothing_and_its_users_log_in),
+        Mutation::DeletionIsForgottenEarly => Some(a_node_that_has_missed_many_deletions_brings_back_no_library),
         _ => None,
     }
 }
@@ -168,4 +170,33 @@ async fn a_pause_and_its_end_reach_a_node_that_was_away() {
     cluster.network.heal_all();
     cluster.until_linked().await;
     assert!(!is_paused(&cluster, 2).await);
+}
+
+/// An offer with so many deletions of libraries. Commands would take minutes to make them.
+fn deletions(cluster: &TestCluster, count: usize) -> Vec<u8> {
+    let mut offer = Vec::new();
+    put_bytes(&mut offer, &Version::default().to_text());
+    for number in 0..count {
+        put_bytes(&mut offer, format!("library{number}").as_bytes());
+        put_bytes(&mut offer, &cluster.next_version(0).to_text());
+        put_number(&mut offer, 0);
+    }
+    offer
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_missed_many_deletions_brings_back_no_library() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    reply(&cluster, 0, "FUNCTION LOAD \"#!lua name=old\nredis.register_function('f', function() end)\"").await;
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    ok(&cluster, 0, "FUNCTION DELETE old").await;
+    cluster.deliver(0, 1, PeerRequest::Server(ServerRequest::Functions(&deletions(&cluster, 5000))));
+    cluster.sleep_ms(2000).await;
+    cluster.network.heal_all();
+    cluster.until_linked().await;
+    cluster.sleep_ms(2000).await;
+    for node in cluster.indices() {
+        assert_eq!(reply(&cluster, node, "FUNCTION LIST").await, "*0", "node {node}");
+    }
 }

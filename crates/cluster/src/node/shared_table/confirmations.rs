@@ -44,6 +44,11 @@ impl Confirmations {
         confirmed.generation = generation;
     }
 
+    /// Whether the process of `node` that was last seen has confirmed this `generation`.
+    pub(super) fn has(&self, node: NodeNumber, generation: u64) -> bool {
+        self.0.get(&node).is_some_and(|confirmed| confirmed.generation >= generation)
+    }
+
     /// Forgets the nodes that have left the cluster.
     pub(super) fn retain(&mut self, is_member: impl Fn(NodeNumber) -> bool) {
         self.0.retain(|&node, _| is_member(node));

@@ -14,6 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::util::task::{self, BoxedFuture};
 use ringkv_base::version::Hlc;
@@ -65,6 +66,9 @@ pub trait SharedTable: Send + Sync {
     fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
         if reply == PeerReply::Ok { Ok(None) } else { Err(Unconfirmed::Malformed) }
     }
+
+    /// Notes that every member has the changes up to this `generation`.
+    fn note_all_have(&self, _generation: u64) {}
 
     /// Ends once all changes so far are in the table's file, if it has one. `WouldBlock` says that it has waited for a while, and is to
     /// be called again.
@@ -223,6 +227,10 @@ impl Sharing<'_> {
                         tracing::debug!(%peer, %error, "a peer has not confirmed the {}; trying again", self.table.name());
                     }
                 }
+            }
+            let mut others = self.replica.topology.numbers().filter(|&node| node != self.replica.number);
+            if others.all(|node| confirmations.has(node, generation)) || is_on(Mutation::DeletionIsForgottenEarly) {
+                self.table.note_all_have(generation);
             }
         }
     }

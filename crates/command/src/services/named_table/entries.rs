@@ -11,7 +11,7 @@ use ringkv_base::version::Version;
 
 use super::offer::{Change, Content, Named, Offer};
 
-/// How many deletions are kept. A node that has missed more than these can bring back the entries of the oldest.
+/// How many deletions are kept once every member has them. These still overrule an old copy of a node's directory.
 pub(crate) const DELETIONS_MAX: usize = 4096;
 
 /// The entries of a node.
@@ -19,6 +19,8 @@ pub(crate) const DELETIONS_MAX: usize = 4096;
 pub(crate) struct Entries<T: Named> {
     /// The version of the latest flush. No change has a lower one.
     flushed: Version,
+    /// The deletions below this version are forgotten, and are not learned again from a node that still has them.
+    forgotten_below: Version,
     /// The latest change of each name; a deletion has no entry.
     changes: BTreeMap<String, (Version, Option<Arc<T>>)>,
     pub(crate) lookup: T::Lookup,
@@ -34,7 +36,12 @@ pub(crate) struct Edit<T> {
 
 impl<T: Named> Default for Entries<T> {
     fn default() -> Self {
-        Self { flushed: Version::default(), changes: BTreeMap::new(), lookup: T::Lookup::default() }
+        Self {
+            flushed: Version::default(),
+            forgotten_below: Version::default(),
+            changes: BTreeMap::new(),
+            lookup: T::Lookup::default(),
+        }
     }
 }
 
@@ -85,6 +92,7 @@ impl<T: Named> Entries<T> {
         for Change { name, version, content } in &offer.changes {
             let entry = match content {
                 Content::Omitted => continue,
+                Content::Deleted if *version < self.forgotten_below && !self.changes.contains_key(name) => continue,
                 Content::Deleted => None,
                 Content::Whole(entry) => Some(Arc::clone(entry)),
             };
@@ -94,18 +102,19 @@ impl<T: Named> Entries<T> {
             }
         }
         if has_changed {
-            self.forget_oldest_deletions();
             self.lookup = T::lookup(self.iter().collect());
         }
         has_changed
     }
 
-    fn forget_oldest_deletions(&mut self) {
+    /// Keeps [`DELETIONS_MAX`] deletions. Every member must have all of them, or it would bring their entries back.
+    pub(crate) fn forget_oldest_deletions(&mut self) {
         let deletions = self.changes.values().filter(|(_, entry)| entry.is_none());
         let mut versions: Vec<Version> = deletions.map(|(version, _)| *version).collect();
         if let Some(excess) = versions.len().checked_sub(DELETIONS_MAX) {
             let oldest_kept = *versions.select_nth_unstable(excess).1;
             self.changes.retain(|_, (version, entry)| entry.is_some() || *version >= oldest_kept);
+            self.forgotten_below = oldest_kept;
         }
     }
 

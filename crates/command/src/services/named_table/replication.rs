@@ -47,6 +47,10 @@ impl<T: Named> SharedTable for NamedTable<T> {
         Ok(ours.has_entries().then(|| T::request(&ours.encode()).into()))
     }
 
+    fn note_all_have(&self, generation: u64) {
+        self.trim(generation);
+    }
+
     fn persist(self: Arc<Self>) -> BoxedFuture<'static, io::Result<()>> {
         task::boxed(async move { self.save().await })
     }

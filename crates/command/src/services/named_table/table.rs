@@ -33,6 +33,8 @@ pub(crate) struct NamedTable<T: Named> {
     /// Grows with every change, while `entries` is locked. It is 0 as long as there has been none.
     pub(crate) generation: watch::Sender<u64>,
     directory: OnceLock<Arc<dyn SmallFiles>>,
+    /// The generation in which old deletions were last looked for.
+    trimmed: AtomicU64,
     /// The generation that the file has. It changes while `writing` is locked.
     saved: AtomicU64,
     writing: Mutex<()>,
@@ -44,6 +46,7 @@ impl<T: Named> Default for NamedTable<T> {
             entries: RwLock::default(),
             generation: watch::Sender::default(),
             directory: OnceLock::new(),
+            trimmed: AtomicU64::new(0),
             saved: AtomicU64::new(0),
             writing: Mutex::default(),
         }
@@ -90,6 +93,17 @@ impl<T: Named> NamedTable<T> {
         let mut entries = self.entries.write();
         if entries.merge(offer) {
             self.generation.send_modify(|generation| *generation += 1);
+        }
+    }
+
+    /// Forgets the oldest deletions, unless the table has changed since the `generation` that every member has.
+    pub(super) fn trim(&self, generation: u64) {
+        if self.trimmed.swap(generation, Ordering::AcqRel) == generation {
+            return;
+        }
+        let mut entries = self.entries.write();
+        if self.generation() == generation {
+            entries.forget_oldest_deletions();
         }
     }
 

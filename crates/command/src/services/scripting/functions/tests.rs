@@ -83,7 +83,11 @@ fn only_the_newest_deletions_are_kept() {
         content: Content::Deleted,
     };
     let mut table = LibraryTable::default();
-    table.merge(&Offer { changes: (0..).take(DELETIONS_MAX + 1).map(deletion).collect(), ..Offer::default() });
+    let offer = Offer { changes: (0..).take(DELETIONS_MAX + 1).map(deletion).collect(), ..Offer::default() };
+    table.merge(&offer);
+    assert_eq!(table.offer(None).changes.len(), DELETIONS_MAX + 1);
+    table.forget_oldest_deletions();
+    assert!(!table.merge(&offer), "a forgotten deletion is not learned again");
     assert_eq!(table.offer(None).changes.len(), DELETIONS_MAX);
     assert!(!table.has("l0", deletion(0).version) && table.has("l1", deletion(1).version));
 }
