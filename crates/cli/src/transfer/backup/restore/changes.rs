@@ -10,13 +10,13 @@ use ringkv_base::rdb::{Entry, Item};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::sort;
 
-use super::fingerprint::{Fingerprint, Fingerprints};
 use super::pattern::Pattern;
 use super::route::{Checked, Route};
 use crate::Failure;
 use crate::transfer::backup::increment;
 use crate::transfer::backup::names::show_time;
 use crate::transfer::files::Files;
+use crate::transfer::fingerprint::{Fingerprint, Fingerprints};
 use crate::transfer::progress::{Progress, Warnings};
 
 /// What can happen to a key, in the order of [`Moment::changes`].

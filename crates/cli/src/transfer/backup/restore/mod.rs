@@ -6,7 +6,6 @@
 mod arguments;
 mod changes;
 mod check;
-mod fingerprint;
 mod follow;
 mod groups;
 mod list;

@@ -8,13 +8,13 @@ use ringkv_base::time::WallClock;
 use ringkv_base::value::{Kind, Value};
 
 use super::permissions::{self, KeyPermissions, SELECT, Write};
-use super::room::{Forecast, PresentKeys};
 use crate::Failure;
 use crate::connection::{Reply, Request};
 use crate::transfer::backup::restore::groups::{GROUP_KEYS, Group};
 use crate::transfer::client::Client;
 use crate::transfer::loader::Limits;
 use crate::transfer::progress::{Progress, bar};
+use crate::transfer::room::{Forecast, PresentKeys};
 use crate::transfer::upload::{Joined, Upload};
 use crate::transfer::{describe_key, failure};
 

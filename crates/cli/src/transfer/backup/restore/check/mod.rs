@@ -4,10 +4,8 @@
 //! the cluster that was backed up, and holds for the backups of all releases.
 
 mod definitions;
-mod index_size;
 mod keys;
 mod permissions;
-mod room;
 
 use super::arguments::Filling;
 use super::groups::Group;
@@ -19,17 +17,17 @@ use crate::Failure;
 use crate::transfer::backup::setup::{Setup, rules_of};
 use crate::transfer::client::{Client, Target};
 use crate::transfer::failure;
+use crate::transfer::index_size::IndexSize;
 use crate::transfer::loader::Limits;
 use crate::transfer::nodes::NodeInfo;
 use crate::transfer::progress::Warnings;
+use crate::transfer::room::{Forecast, PresentKeys};
 pub(super) use definitions::require_none_is_lost;
 use ringkv_base::config::{LoadedConfig, Setting, Source};
 use ringkv_command::use_encodings;
 
-use index_size::IndexSize;
 use keys::Keys;
 use permissions::{CLUSTER_SET, CONFIG_SET, KeyPermissions};
-use room::{Forecast, PresentKeys};
 
 /// The checks of one command. A standby has many routes.
 pub(super) struct Check<'a> {

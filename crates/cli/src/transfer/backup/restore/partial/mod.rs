@@ -13,13 +13,13 @@ use ringkv_base::rdb::Entry;
 use ringkv_base::time::WallClock;
 
 use super::arguments::Consent;
-use super::fingerprint::Fingerprints;
 use super::groups::Group;
 use super::pattern::Pattern;
 use super::route::Route;
 use crate::transfer::backup::names::show_time;
 use crate::transfer::client::Target;
 use crate::transfer::durability::Durability;
+use crate::transfer::fingerprint::Fingerprints;
 use crate::transfer::progress::{self, Progress, bar};
 use crate::transfer::summary::keys;
 use crate::transfer::upload::Joined;

@@ -6,8 +6,8 @@ use std::fmt;
 use ringkv_base::rdb::Entry;
 
 use crate::Failure;
-use crate::transfer::backup::restore::fingerprint::Fingerprint;
 use crate::transfer::describe_key;
+use crate::transfer::fingerprint::Fingerprint;
 use crate::transfer::summary::keys;
 
 /// So many names are shown for each action.

@@ -1,4 +1,4 @@
-//! Whether the keys of a backup fit into the memory and the disk of each node that is going to keep them.
+//! Whether the keys of a backup or an import fit into the memory and the disk of each node that is going to keep them.
 //!
 //! A key counts as the store counts it. Where something is unknown, the lower figure is taken, so that no backup is refused that fits.
 
@@ -18,7 +18,7 @@ use ringkv_cluster::node::Memory;
 use ringkv_store::{ColdValues, Footprint, NewValue, StoredRecord};
 
 use super::index_size::{IndexSize, scale};
-use crate::transfer::nodes::NodeInfo;
+use super::nodes::NodeInfo;
 
 /// What one node can keep.
 #[derive(Clone, Debug)]
