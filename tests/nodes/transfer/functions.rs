@@ -2,6 +2,7 @@
 
 use super::files::import;
 use super::live::{follow, switch_over};
+use super::omissions::expect_incomplete;
 use super::setup::{Redis, Transfer, ask, export, run};
 use crate::harness::{Cluster, Layout, RawClient, Reply, require};
 
@@ -48,7 +49,8 @@ fn libraries_are_copied_without_replication_or_get_a_warning() {
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     run(redis.port, &[&load("a", "f", 1), "ACL SETUSER reader on >secret ~* +@all -function"]);
     let import = format!("import --scan --from redis://reader:secret@127.0.0.1:{}", redis.port);
-    Transfer::start(&import, cluster.ports[0]).expect_warning("function libraries are not copied");
+    let start = |options: &str| Transfer::start(&format!("{import} {options}"), cluster.ports[0]);
+    expect_incomplete(start, "function libraries are not copied");
     follow(&redis, "--scan", cluster.ports[0]).expect(0, "and 1 function library");
     assert_eq!(call(cluster.ports[0], "f"), Reply::Integer(1));
 }

@@ -1,4 +1,4 @@
-//! Whatever an import leaves out, it names.
+//! Whatever an import leaves out, it names. It exits with 0 only if it has all data, or the user has accepted less.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,6 +7,14 @@ use super::files::import;
 use super::live::follow;
 use super::setup::{Redis, Transfer, ask, run};
 use crate::harness::{Cluster, Layout, Reply, require, wait_until};
+
+/// Checks that an import with this `warning` fails, unless it has the option that accepts missing data.
+pub(super) fn expect_incomplete(start: impl Fn(&str) -> Transfer, warning: &str) {
+    let mut refused = start("");
+    refused.expect(1, "add --allow-incomplete");
+    refused.wait_for(warning);
+    start("--allow-incomplete").expect_warning(warning);
+}
 
 /// Rewrites the append-only file, and returns its base.
 fn rewrite(redis: &Redis) -> PathBuf {
@@ -28,9 +36,9 @@ fn the_base_of_an_append_only_directory_is_not_taken_for_all_of_it() {
     import(&base, "", &cluster).expect(1, "lacks the writes in appendonly.aof.2.incr.aof");
     let copy = elsewhere.path().join("renamed.rdb");
     fs::copy(&base, &copy).unwrap();
-    import(&copy, "", &cluster).expect_warning("is the base of an append-only file");
-    import(&snapshot, "", &cluster).expect_warning("incr.aof is newer than");
-    import(redis.directory.path(), "", &cluster).expect_warning("and not appendonlydir");
+    expect_incomplete(|options| import(&copy, options, &cluster), "is the base of an append-only file");
+    expect_incomplete(|options| import(&snapshot, options, &cluster), "incr.aof is newer than");
+    import(redis.directory.path(), "--allow-incomplete", &cluster).expect_warning("and not appendonlydir");
 }
 
 #[test]
@@ -42,7 +50,7 @@ fn what_follows_a_file_is_not_passed_over() {
     for (rest, exit_code, text) in [
         (&bytes[..], 1, "several RDB files"),
         (b"#TS:1\r\n*1\r\n$8\r\nFLUSHALL\r\n", 1, "append-only file"),
-        (b"\0\0\0", 0, "the rest is not read"),
+        (b"\0\0\0", 1, "the rest is not read"),
     ] {
         fs::write(&path, [&bytes, rest].concat()).unwrap();
         import(&path, "", &cluster).expect(exit_code, text);
@@ -50,7 +58,7 @@ fn what_follows_a_file_is_not_passed_over() {
 }
 
 #[test]
-fn files_with_keys_in_common_get_a_warning() {
+fn files_with_keys_in_common_are_incomplete() {
     require!(Redis7);
     let (redis, cluster, directory) =
         (Redis::start(None), Cluster::start(&Layout::of(1)), tempfile::tempdir().unwrap());
@@ -58,7 +66,7 @@ fn files_with_keys_in_common_get_a_warning() {
         ask(redis.port, command);
         fs::copy(redis.save(), directory.path().join(name)).unwrap();
     }
-    import(directory.path(), "--replace", &cluster).expect_warning("have keys in common, such as key 'key'");
+    expect_incomplete(|options| import(directory.path(), options, &cluster), "have keys in common, such as key 'key'");
 }
 
 #[test]
@@ -81,12 +89,13 @@ fn a_dry_run_names_all_that_cannot_be_kept_and_writes_nothing() {
 }
 
 #[test]
-fn a_replica_without_its_master_is_imported_with_a_warning() {
+fn a_replica_without_its_master_is_imported_only_on_request() {
     require!(Redis7);
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     // Nothing listens on that port.
     run(redis.port, &["SET key value", &format!("REPLICAOF 127.0.0.1 {}", redis.second_port)]);
-    follow(&redis, "--scan", cluster.ports[0]).expect_warning("without a link to its master");
+    let scan = |options: &str| follow(&redis, &format!("--scan {options}"), cluster.ports[0]);
+    expect_incomplete(scan, "without a link to its master");
     assert_eq!(ask(cluster.ports[0], "GET key"), Reply::bulk("value"));
 }
 
@@ -108,4 +117,20 @@ fn data_of_modules_outside_keys_are_passed_over_with_a_note() {
         import(file.path(), options, &cluster).expect(0, "such as definitions of indexes: ft_index0\n");
     }
     assert_eq!(ask(cluster.ports[0], "GET k"), Reply::bulk("v"));
+}
+
+#[test]
+fn writes_to_a_source_that_cannot_be_followed_fail_the_import() {
+    require!(Redis7);
+    let redis = Redis::start_with(None, "--rename-command PSYNC hidden");
+    let cluster = Cluster::start(&Layout::of(1));
+    run(redis.port, &(0..5000).map(|number| format!("SET {number} v")).collect::<Vec<_>>());
+    let mut import = follow(&redis, "", cluster.ports[0]);
+    wait_until("the import ends", || {
+        ask(redis.port, "INCR busy");
+        import.text().contains("Imported")
+    });
+    import.expect(1, "has taken writes during the copy");
+    ask(cluster.ports[0], "FLUSHALL");
+    follow(&redis, "", cluster.ports[0]).expect(0, "Imported 5001 keys");
 }

@@ -43,14 +43,14 @@ fn assert_keys(port: u16, count: i64) {
 }
 
 #[test]
-fn all_shards_are_taken_on_request_and_else_the_others_are_named() {
+fn all_shards_are_taken_unless_one_is_asked_for() {
     require!(Redis7);
     let (masters, cluster) = (masters(), Cluster::start(&Layout::of(1)));
     let port = cluster.ports[0];
-    let warning = format!("other masters (127.0.0.1:{}) are not imported; add --all-shards", masters[1].port);
-    follow(&masters[0], "--scan", port).expect_warning(&warning);
+    let warning = format!("other masters (127.0.0.1:{}) are left out", masters[1].port);
+    follow(&masters[0], "--scan --all-shards=no", port).expect_warning(&warning);
     assert_keys(port, 100);
-    let mut import = follow(&masters[0], "", port);
+    let mut import = follow(&masters[0], "--all-shards=no", port);
     import.wait_for("Following");
     import.interrupt();
     import.expect_warning(&warning);
@@ -60,15 +60,15 @@ fn all_shards_are_taken_on_request_and_else_the_others_are_named() {
     // This user may not even ask whether there is a cluster.
     ask(masters[0].port, "ACL SETUSER reader on >secret ~* +@all -cluster -info");
     let from = format!("import --scan --from redis://reader:secret@127.0.0.1:{}", masters[0].port);
-    Transfer::start(&format!("{from} --all-shards"), port).expect(1, "--all-shards needs CLUSTER SLOTS");
-    Transfer::start(&from, port).expect_warning("add --all-shards");
+    Transfer::start(&from, port).expect(1, "add --all-shards=no");
+    Transfer::start(&format!("{from} --all-shards=no --allow-incomplete"), port).expect_warning("only one shard");
     assert_keys(port, 100);
 
-    follow(&masters[1], "--all-shards --dry-run", port).expect(0, "would take 300 keys");
+    follow(&masters[1], "--dry-run", port).expect(0, "would take 300 keys");
     assert_keys(port, 0);
     follow(&masters[1], "--all-shards --scan", port).expect(0, "Imported 300 keys");
     assert_keys(port, 300);
-    let mut import = follow(&masters[0], "--all-shards", port);
+    let mut import = follow(&masters[0], "", port);
     import.wait_for("Following");
     for (master, tag) in masters.iter().zip(TAGS) {
         run(master.port, &[format!("INCR {tag}1"), format!("RENAME {tag}7 {tag}new")]);
@@ -92,11 +92,12 @@ fn a_replica_stands_for_its_shard() {
     wait_until("the master is known", || client.ask(&["CLUSTER", "REPLICATE", &master_id]) == Reply::ok());
     wait_until("the replica has the keys", || client.ask(&["INFO"]).text().contains("master_link_status:up"));
     wait_until_ok(&replica);
-    follow(&replica, "--scan", port).expect_warning(&format!("other masters (127.0.0.1:{})", masters[1].port));
+    follow(&replica, "--scan --all-shards=no", port)
+        .expect_warning(&format!("other masters (127.0.0.1:{})", masters[1].port));
     assert_keys(port, 100);
-    follow(&replica, "--scan --all-shards", port).expect(0, "Imported 300 keys");
+    follow(&replica, "--scan", port).expect(0, "Imported 300 keys");
     assert_keys(port, 300);
-    let mut import = follow(&replica, "", port);
+    let mut import = follow(&replica, "--all-shards=no", port);
     import.wait_for("Following");
     ask(masters[0].port, "RENAME {b}7 {b}new");
     wait_until("the key is copied", || ask(port, "GET {b}new") == Reply::bulk("7"));

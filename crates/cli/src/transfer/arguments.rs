@@ -1,9 +1,10 @@
-//! The arguments of import and export, and those for the cluster.
+//! The arguments of import, verify and export, and those for the cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{ArgGroup, Args};
+use clap::builder::BoolishValueParser;
+use clap::{ArgAction, ArgGroup, Args};
 use ringkv_base::config::Secret;
 use ringkv_base::rdb::{RdbVersion, StreamFormat};
 use ringkv_base::tls::{ClientOptions, Connector};
@@ -14,7 +15,9 @@ use crate::status::{DEFAULT_ADDRESS, LoginArguments};
 
 use super::client::Target;
 use super::endpoint::{Endpoint, Role, Url, address};
+use super::failure;
 use super::loader::Mode;
+use super::progress::Warnings;
 use crate::connection::Access;
 
 /// With this pause, a write that meets it still ends within 0.2 s.
@@ -54,7 +57,7 @@ impl ClusterArguments {
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct ImportArguments {
     /// An RDB file, or a directory of them such as a backup
-    #[arg(value_name = "FILE|DIR")]
+    #[arg(value_name = "FILE|DIR", conflicts_with_all = OF_SERVER)]
     pub(super) path: Option<PathBuf>,
     /// Overwrite keys that the cluster already has
     #[arg(long)]
@@ -62,43 +65,20 @@ pub(crate) struct ImportArguments {
     /// Leave out and report what ringkv cannot keep (such as modules' data) instead of stopping
     #[arg(long)]
     pub(super) skip_unsupported: bool,
-    /// Write nothing, and name all that ringkv cannot keep. Without --addr and --config, the default limits apply
+    /// Write nothing, and name all data, commands, settings and users that the cluster lacks. Without --addr and --config, the default limits apply
     #[arg(long, conflicts_with = "resume_after")]
     pub(super) dry_run: bool,
     /// Pass over so many keys of the files: the number that an interrupted import has shown last
     #[arg(long, value_name = "KEYS", default_value = "0", conflicts_with = "from")]
     pub(super) resume_after: u64,
-    // Parsed later, because clap would repeat a malformed URL with its password.
-    #[arg(
-        long,
-        value_name = "URL",
-        help = "A running server to copy and then follow: redis[s]://[USER[:PASSWORD]@]HOST[:PORT]"
-    )]
-    from: Option<String>,
     /// Copy the keys of --from once with SCAN, and do not follow its writes
     #[arg(long, conflicts_with = "path")]
     pub(super) scan: bool,
-    /// If --from is a node of a Redis Cluster, take the keys of all its masters, and not only those of its own shard
-    #[arg(long, conflicts_with = "path")]
-    pub(super) all_shards: bool,
-    /// The password of --from, if the URL has none
-    #[arg(long, value_name = "PASSWORD", env = "RINGKV_FROM_PASSWORD", hide_env_values = true, value_parser = password)]
-    from_password: Option<Secret>,
-    /// The certificates to trust for --from [default: those of the system]
-    #[arg(long, value_name = "FILE", conflicts_with = "path")]
-    from_cacert: Option<PathBuf>,
-    /// The client certificate to present to --from
-    #[arg(long, value_name = "FILE", conflicts_with = "path", requires = "from_key")]
-    from_cert: Option<PathBuf>,
-    /// The private key of --from-cert
-    #[arg(long, value_name = "FILE", conflicts_with = "path", requires = "from_cert")]
-    from_key: Option<PathBuf>,
-    /// The name that the certificate of --from must have [default: the host of its address]
-    #[arg(long, value_name = "NAME", conflicts_with = "path")]
-    from_sni: Option<String>,
-    /// Trust every certificate that --from-cacert has signed, whatever name it has, and also one without subjectAltName
-    #[arg(long, conflicts_with = "path", requires = "from_cacert")]
-    from_any_name: bool,
+    /// Go on and exit with 0 although a warning says that data may be missing
+    #[arg(long)]
+    allow_incomplete: bool,
+    #[command(flatten)]
+    pub(super) source: SourceArguments,
     #[command(flatten)]
     pub(super) cluster: ClusterArguments,
 }
@@ -108,8 +88,74 @@ impl ImportArguments {
         if self.replace { Mode::Replace } else { Mode::Keep }
     }
 
+    /// Fails if one of the `warnings` says that data may be missing, and the user has not accepted that.
+    pub(super) fn require_complete(&self, warnings: &Warnings) -> Result<(), Failure> {
+        if warnings.is_incomplete() && !self.allow_incomplete {
+            return Err(failure("data may be missing, as the warnings say. To accept that, add --allow-incomplete."));
+        }
+        Ok(())
+    }
+}
+
+/// Arguments of `ringkv verify`.
+#[derive(Args, Debug)]
+#[command(mut_arg("from", |from| from.required(true)))]
+pub(crate) struct VerifyArguments {
+    /// The file for the names of the keys that differ
+    #[arg(long, value_name = "FILE", default_value = "ringkv-differences.txt")]
+    pub(super) differences: PathBuf,
+    #[command(flatten)]
+    pub(super) source: SourceArguments,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArguments,
+}
+
+/// The arguments for a running server, which a file excludes.
+const OF_SERVER: [&str; 6] = ["all_shards", "from_cacert", "from_cert", "from_key", "from_sni", "from_any_name"];
+
+/// How to reach the running server that is imported or verified.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Source")]
+pub(super) struct SourceArguments {
+    // Parsed later, because clap would repeat a malformed URL with its password.
+    #[arg(long, value_name = "URL", help = "A running server: redis[s]://[USER[:PASSWORD]@]HOST[:PORT]")]
+    from: Option<String>,
+    /// Whether a node of a Redis Cluster stands for all its masters, or only for its own shard
+    #[arg(
+        long,
+        value_name = "yes|no",
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "yes",
+        default_missing_value = "yes",
+        action = ArgAction::Set,
+        value_parser = BoolishValueParser::new(),
+        hide_possible_values = true
+    )]
+    pub(super) all_shards: bool,
+    /// The password of --from, if the URL has none
+    #[arg(long, value_name = "PASSWORD", env = "RINGKV_FROM_PASSWORD", hide_env_values = true, value_parser = password)]
+    from_password: Option<Secret>,
+    /// The certificates to trust for --from [default: those of the system]
+    #[arg(long, value_name = "FILE")]
+    from_cacert: Option<PathBuf>,
+    /// The client certificate to present to --from
+    #[arg(long, value_name = "FILE", requires = "from_key")]
+    from_cert: Option<PathBuf>,
+    /// The private key of --from-cert
+    #[arg(long, value_name = "FILE", requires = "from_cert")]
+    from_key: Option<PathBuf>,
+    /// The name that the certificate of --from must have [default: the host of its address]
+    #[arg(long, value_name = "NAME")]
+    from_sni: Option<String>,
+    /// Trust every certificate that --from-cacert has signed, whatever name it has, and also one without subjectAltName
+    #[arg(long, requires = "from_cacert")]
+    from_any_name: bool,
+}
+
+impl SourceArguments {
     /// The server that --from names.
-    pub(super) fn source(&self) -> Result<Endpoint, Failure> {
+    pub(super) fn endpoint(&self) -> Result<Endpoint, Failure> {
         let tls = ClientOptions {
             ca_cert_file: self.from_cacert.clone(),
             cert_file: self.from_cert.clone(),

@@ -33,7 +33,7 @@ pub(super) fn run(arguments: &ImportArguments, target: &Target, warnings: &Warni
     match &arguments.path {
         Some(path) => Files::find(path, warnings)?.for_each_item(&mut visit)?,
         None => {
-            for mut source in Sources::find(arguments, target.retry_period, warnings)?.servers {
+            for mut source in Sources::find(&arguments.source, target.retry_period, warnings)?.servers {
                 match if arguments.scan { None } else { source.request_snapshot()? } {
                     Some(snapshot) => {
                         snapshot.read(&mut visit)?;

@@ -33,7 +33,7 @@ impl<'a> Files<'a> {
         let metadata = fs::metadata(path).map_err(|error| unusable(path, error))?;
         if metadata.is_file() {
             if let Some(log) = newer_log(path) {
-                warnings.add(format!(
+                warnings.add_missing(format!(
                     "{} is newer than {}, and its writes are not imported. To have them, let redis-server load it, and SAVE.",
                     log.display(),
                     path.display()
@@ -76,7 +76,7 @@ impl<'a> Files<'a> {
                     && self.paths.len() > 1
                     && let Some(earlier) = sample.first_repetition(index, entry)
                 {
-                    self.warnings.add(format!(
+                    self.warnings.add_missing(format!(
                         "{} and {} have keys in common, such as {}, and only one value of each is kept",
                         self.paths[earlier].display(),
                         path.display(),
@@ -109,8 +109,10 @@ impl<'a> Files<'a> {
         }
         let is_end_mark = rest.len() == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
         if !rest.is_empty() && !is_end_mark {
-            self.warnings
-                .add(format!("{} goes on behind the end of its data, and the rest is not read", path.display()));
+            self.warnings.add_missing(format!(
+                "{} goes on behind the end of its data, and the rest is not read",
+                path.display()
+            ));
         }
         Ok(())
     }
@@ -128,7 +130,7 @@ impl<'a> Files<'a> {
             return Err(unusable(path, format!("{reason}; {REMEDY}")));
         }
         if logs.is_empty() {
-            self.warnings.add(format!(
+            self.warnings.add_missing(format!(
                 "{} is the base of an append-only file, and lacks all writes since its last rewrite. To have them, {REMEDY}.",
                 path.display()
             ));

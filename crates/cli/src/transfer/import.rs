@@ -34,6 +34,7 @@ fn from_files(
 ) -> Result<(), Failure> {
     let databases = Limits::of(&mut target.connect()?)?.databases;
     let total = check(files, databases, arguments.skip_unsupported)
+        .and_then(|total| arguments.require_complete(warnings).map(|()| total))
         .map_err(|failure| with_advice(failure, "Nothing was imported."))?;
     let skipped = arguments.resume_after;
     if skipped > total {

@@ -20,7 +20,7 @@ pub(super) fn read(server: &mut Client, warnings: &Warnings) -> Result<Vec<Vec<u
     let sources = sources_in(&reply);
     // A server before Redis 7.0 does not know the command, and has no functions.
     if sources.is_none() && reply.error_code() != Some("ERR") {
-        warnings.add(format!(
+        warnings.add_missing(format!(
             "function libraries are not copied, and {} does not tell whether it has any ({})",
             server.address(),
             reply.problem()

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -18,18 +19,32 @@ pub(crate) fn note(text: impl Display) {
     let _ = writeln!(io::stderr(), "{clear}{text}");
 }
 
-/// What may be missing from a transfer that succeeds. Each warning is shown at once, and again at the end, where it
-/// is not lost among lines of progress. There are only a few for each server or file.
+/// The warnings of a transfer. Each is shown at once, and again at the end, where it is not lost among lines of
+/// progress. There are only a few for each server or file.
 #[derive(Clone, Default)]
-pub(super) struct Warnings(Arc<Mutex<Vec<String>>>);
+pub(super) struct Warnings {
+    lines: Arc<Mutex<Vec<String>>>,
+    is_incomplete: Arc<AtomicBool>,
+}
 
 impl Warnings {
     pub(super) fn add(&self, text: impl Display) {
-        let (line, mut lines) = (format!("Warning: {text}"), self.0.lock());
+        let (line, mut lines) = (format!("Warning: {text}"), self.lines.lock());
         if !lines.contains(&line) {
             note(&line);
             lines.push(line);
         }
+    }
+
+    /// Adds a warning that says that data may be missing.
+    pub(super) fn add_missing(&self, text: impl Display) {
+        self.is_incomplete.store(true, Ordering::Release);
+        self.add(text);
+    }
+
+    /// Whether a warning has said that data may be missing.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.is_incomplete.load(Ordering::Acquire)
     }
 
     /// Shows a warning that arises at the end, and so is not repeated.
@@ -38,7 +53,7 @@ impl Warnings {
     }
 
     pub(super) fn repeat(&self) {
-        self.0.lock().iter().for_each(note);
+        self.lines.lock().iter().for_each(note);
     }
 }
 

@@ -116,7 +116,7 @@ impl<'a> Scan<'a> {
             )));
         }
         if let Some(refusal) = info.error().filter(|_| (databases.len() as u64) < DATABASES) {
-            warnings.add(format!(
+            warnings.add_missing(format!(
                 "keys above database {} would be missed, and {address} does not tell whether it has any ({refusal})",
                 databases.len() - 1
             ));
@@ -191,7 +191,7 @@ impl<'a> Scan<'a> {
         indexes.filter(|index| self.seen.is_new_item(index)).try_for_each(&mut *visit)?;
         let query = ExpiryQuery::of(self.server)?;
         if self.databases.len() as u64 == DATABASES_MAX {
-            self.warnings.add(format!("only the first {DATABASES_MAX} databases are read"));
+            self.warnings.add_missing(format!("only the first {DATABASES_MAX} databases are read"));
         }
         // DBSIZE asks a single replica, so a database that seems empty is scanned as well.
         for (database, _) in std::mem::take(&mut self.databases) {

@@ -31,7 +31,8 @@ const WRITES_MAY_BE_LOST: &str = "nodes of the cluster have restarted together, 
     empty the cluster, and repeat the command";
 
 pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Warnings) -> Result<(), Failure> {
-    let mut sources = Sources::find(arguments, target.retry_period, warnings)?;
+    let mut sources = Sources::find(&arguments.source, target.retry_period, warnings)?;
+    arguments.require_complete(warnings).map_err(|failure| with_advice(failure, "Nothing was imported."))?;
     if !arguments.skip_unsupported {
         let mut omissions = Omissions::default();
         sources.servers.iter_mut().try_for_each(|source| source.check_types(&mut omissions))?;
@@ -72,6 +73,7 @@ fn copy_and_follow(
     }
     lock.release()?;
     print(&format!("Imported {}{}", copied.summary, copied.omissions.report()))?;
+    arguments.require_complete(warnings)?;
     if copied.followed > 0 {
         watch_signals(job.is_stopping, "Importing").map_err(failure)?;
         progress::note("Following the source. To switch over, stop its writers and press Ctrl-C.");
@@ -91,7 +93,8 @@ fn copy_and_follow(
         return Err(failure("the source still takes writes, and those after the signal were not imported"));
     }
     evictions.check(target)?;
-    match (ended.followed == count, lacks_shards) {
+    arguments.require_complete(warnings)?;
+    match (ended.followed == count && !warnings.is_incomplete(), lacks_shards) {
         (true, false) => print("The cluster has every write of the source\n"),
         (true, true) => {
             print("The cluster has every write of the source, which is only one shard of a Redis Cluster\n")
@@ -269,7 +272,7 @@ impl Job {
                 let added = indexes.into_iter().flatten().try_for_each(|index| add(index, 0));
                 added.and_then(|()| snapshot.read(|item| add(item, 0)).map(Some))
             }
-            None => source.scan(&mut add).map(|()| None),
+            None => source.copy_once(!self.wants_replication, &mut add).map(|()| None),
         };
         match read.and_then(|link| loader.flush().map(|()| link)) {
             Ok(link) => Ok((loader, link)),

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use ringkv_base::rdb::Item;
 
+use super::arguments::SourceArguments;
 use super::client::Client;
 use super::endpoint::{Endpoint, Role};
+use super::failure;
 use super::live::FullSync;
 use super::progress::{self, Warnings};
 use super::scan::{Scan, find_foreign_types};
 use super::shards::{OwnShard, SLOTS_HAVE_MOVED, Shard, parse_shards};
 use super::summary::Omissions;
-use super::{ImportArguments, failure};
 use crate::Failure;
 
 const CLUSTER_NODES: &[&[u8]] = &[b"CLUSTER", b"NODES"];
@@ -25,11 +26,11 @@ pub(super) struct Sources {
 
 impl Sources {
     pub(super) fn find(
-        arguments: &ImportArguments,
+        arguments: &SourceArguments,
         retry_period: Duration,
         warnings: &Warnings,
     ) -> Result<Self, Failure> {
-        let mut named = Source::connect(arguments.source()?, retry_period, warnings)?;
+        let mut named = Source::connect(arguments.endpoint()?, retry_period, warnings)?;
         let address = named.client.address().to_owned();
         if named.kind != Kind::Shard {
             return Ok(Self { servers: vec![named], lacks_shards: false });
@@ -39,13 +40,13 @@ impl Sources {
             (Some(shards), Some(_)) if arguments.all_shards => return Self::of_shards(&named, &shards, warnings),
             (_, _) if arguments.all_shards => {
                 return Err(failure(format!(
-                    "--all-shards needs CLUSTER SLOTS and CLUSTER NODES at {address}: {}",
+                    "{address} is a node of a Redis Cluster, and does not name the others: {}. To take only its own shard, add --all-shards=no.",
                     reply.error().unwrap_or("allow the user +cluster|slots +cluster|nodes")
                 )));
             }
             (Some(shards), Some(own)) => {
                 if own.is_moving {
-                    warnings.add(format!("{address} is moving slots, and has only some of their keys"));
+                    warnings.add_missing(format!("{address} is moving slots, and has only some of their keys"));
                 }
                 let others = shards.iter().filter(|shard| shard.master_id != own.master_id);
                 let others: Vec<&str> = others.map(|shard| shard.address.as_str()).collect();
@@ -54,9 +55,8 @@ impl Sources {
             (_, _) => Some("the other masters".to_owned()),
         };
         if let Some(others) = &others {
-            warnings.add(format!(
-                "{address} has only one shard of a Redis Cluster. The keys of {others} are not imported; add --all-shards to take them all."
-            ));
+            warnings
+                .add(format!("{address} has only one shard of a Redis Cluster. The keys of {others} are left out."));
         }
         Ok(Self { servers: vec![named], lacks_shards: others.is_some() })
     }
@@ -79,9 +79,7 @@ impl Sources {
             match &source.shard {
                 Some(own) if own.slots == shard.slots && !own.is_moving => Ok(source),
                 Some(_) => Err(unsettled(address)),
-                None => Err(failure(format!(
-                    "--all-shards needs CLUSTER NODES at {address}; allow the user +cluster|nodes"
-                ))),
+                None => Err(failure(format!("{address} does not tell its slots; allow the user +cluster|nodes"))),
             }
         };
         let servers: Vec<Source> = shards.iter().map(connect).collect::<Result<_, _>>()?;
@@ -180,13 +178,30 @@ impl Source {
             return scan.read_cluster(&mut |item| visit(item, total));
         }
         self.warn_of_modules()?;
-        let changes_before = self.unsaved_changes()?;
         let scan = Scan::new(&mut self.client, &self.warnings)?;
         let total = scan.total();
-        scan.read_server(&mut |item| visit(item, total))?;
-        // A save without writes sets the number to 0.
-        if self.unsaved_changes()?.is_some_and(|changes| changes > 0 && Some(changes) != changes_before) {
-            Warnings::last(format!("{} has taken writes during the copy, which may be missing", self.client.address()));
+        scan.read_server(&mut |item| visit(item, total))
+    }
+
+    /// As [`Self::scan`], but warns if the copy may lack writes. `are_writers_stopped` is what the user has promised.
+    pub(super) fn copy_once(
+        &mut self,
+        are_writers_stopped: bool,
+        visit: &mut dyn FnMut(Item, u64) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let before = self.unsaved_changes()?;
+        self.scan(visit)?;
+        let after = self.unsaved_changes()?;
+        let address = self.client.address();
+        match after {
+            // A save without writes sets the number to 0.
+            Some(changes) if changes > 0 && after != before => self.warnings.add_missing(format!(
+                "{address} has taken writes during the copy. Stop its writers, empty the cluster, and import again."
+            )),
+            None if !are_writers_stopped => self.warnings.add_missing(format!(
+                "{address} does not tell whether it has taken writes during the copy. Stop its writers, and add --scan."
+            )),
+            _ => {}
         }
         Ok(())
     }
@@ -206,7 +221,7 @@ impl Source {
 
     fn warn_if_stale(&mut self) -> Result<(), Failure> {
         if self.client.call(0, &[b"INFO", b"replication"])?.info_field("master_link_status") == Some("down") {
-            self.warnings.add(format!(
+            self.warnings.add_missing(format!(
                 "{} is a replica without a link to its master, so it may lack keys or have old values",
                 self.client.address()
             ));
@@ -234,7 +249,11 @@ impl Source {
         Ok(lines.filter_map(|line| line.strip_prefix("module:name=")?.split(',').next()).map(str::to_owned).collect())
     }
 
+    /// `None` if the server does not tell. A node of ringkv counts only the changes of its own copies.
     fn unsaved_changes(&mut self) -> Result<Option<u64>, Failure> {
+        if self.is_ringkv() {
+            return Ok(None);
+        }
         let info = self.client.call(0, &[b"INFO", b"persistence"])?;
         Ok(info.info_field("rdb_changes_since_last_save").and_then(|count| count.parse().ok()))
     }

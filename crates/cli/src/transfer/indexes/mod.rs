@@ -32,7 +32,7 @@ fn decode_all(reply: Reply) -> Option<Vec<IndexDefinition>> {
 pub(super) fn read(server: &mut Client, warnings: &Warnings) -> Result<Vec<IndexDefinition>, Failure> {
     let (address, reply) = (server.address().to_owned(), server.call(0, &[b"FT._LIST"])?);
     if reply.error_code() == Some("NOPERM") && has_search(server)? {
-        warnings.add(format!(
+        warnings.add_missing(format!(
             "search indexes are not copied, and {address} does not tell whether it has any ({})",
             reply.problem()
         ));

@@ -72,7 +72,7 @@ impl<'a> Follower<'a> {
                 return loader.omit(format!("the effect of the command {}", write.words[0].escape_ascii()), None);
             };
             if matches!(write.words[0].as_slice(), b"EVAL" | b"EVALSHA") {
-                self.warnings.add(
+                self.warnings.add_missing(
                     "the source passes on scripts in place of their effects. Writes to keys that a script does not \
                      declare are missed; set lua-replicate-commands to yes there.",
                 );
