@@ -20,7 +20,7 @@ use super::simulate::SimulateArguments;
 use super::status::{LoginArguments, StatusArguments};
 use super::tags::TagsArguments;
 use super::top::TopArguments;
-use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments};
+use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments, VerifyArguments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -148,6 +148,9 @@ pub(crate) enum Command {
     Cancel(ChangeArguments),
     /// Copy keys into a cluster from an RDB file, a backup or a running Redis
     Import(ImportArguments),
+    /// Compare all keys of a running Redis with those of a cluster: their types, values and expiries
+    #[command(after_help = "Exit codes: 0 all keys are equal, 1 some differ or could not be compared")]
+    Verify(VerifyArguments),
     /// Write all keys of a cluster to standard output, as an RDB file that Redis loads, or keep a running Redis equal to it
     Export(ExportArguments),
     /// Save a running cluster, once or continuously, in a directory or at a remote of rclone

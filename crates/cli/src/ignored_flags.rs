@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     /// The shortest command lines of the subcommands whose flags depend on each other.
-    const BEGINNINGS: [&str; 13] = [
+    const BEGINNINGS: [&str; 14] = [
         "backup --to=a",
         "backup --remote=a",
         "check",
@@ -71,6 +71,7 @@ mod tests {
         "tags",
         "top",
         "restore --from=a",
+        "verify --from=a",
     ];
 
     fn mistake_in(line: &str) -> Option<String> {

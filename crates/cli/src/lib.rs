@@ -127,6 +127,7 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Recover(arguments)) => arguments.run(config)?,
         Some(Command::Cancel(arguments)) => arguments.run("CANCEL", &[], config)?,
         Some(Command::Import(arguments)) => transfer::import(&arguments, config)?,
+        Some(Command::Verify(arguments)) => transfer::verify(&arguments, config)?,
         Some(Command::Export(arguments)) => transfer::export(&arguments, config)?,
         Some(Command::Backup(arguments)) => transfer::backup(&arguments, config)?,
         Some(Command::Restore(arguments)) => transfer::restore(&arguments, config)?,

@@ -20,3 +20,4 @@ mod scheduled;
 mod setup;
 mod shards;
 mod uploads;
+mod verify;

@@ -24,7 +24,7 @@ fn wait_until_ok(node: &Redis) {
 }
 
 /// Two masters, with 100 and 200 keys.
-fn masters() -> [Redis; 2] {
+pub(super) fn masters() -> [Redis; 2] {
     let masters = [node(), node()];
     ask(masters[0].port, "CLUSTER ADDSLOTSRANGE 0 8191");
     ask(masters[1].port, "CLUSTER ADDSLOTSRANGE 8192 16383");

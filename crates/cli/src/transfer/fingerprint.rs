@@ -1,11 +1,12 @@
 //! Tells whether two states of a key are the same, without keeping their values.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash as _, Hasher, RandomState};
 use std::num::NonZeroU64;
 
 use ringkv_base::rdb::{self, Entry};
 use ringkv_base::time::UnixMs;
-use ringkv_base::value::{Hash, Set, ValueRef};
+use ringkv_base::value::stream::StreamId;
+use ringkv_base::value::{Hash, Set, Stream, ValueRef};
 
 /// Stands for a value with its expiry, or is `None` for a key that does not exist.
 pub(super) type Fingerprint = Option<NonZeroU64>;
@@ -30,6 +31,25 @@ impl Fingerprints {
     /// A number that stands for a key.
     pub(super) fn of_name(&self, database: u64, name: &[u8]) -> u64 {
         self.0.hash_one((database, name))
+    }
+
+    /// A number that stands for a value at any server. A stream's times of delivery and its idle consumers do not count, since
+    /// Redis does not pass all of them on to a replica.
+    pub(super) fn of_replicated(&self, value: ValueRef<'_>) -> u64 {
+        let Ok(stream) = Stream::open(Some(value)) else { return self.of_value(value) };
+        let mut hasher = self.0.build_hasher();
+        let parts = |id: StreamId| (id.ms, id.sequence);
+        (stream.len(), parts(stream.last_id())).hash(&mut hasher);
+        for entry in stream.at(0..stream.len()) {
+            (parts(entry.id), entry.fields().collect::<Vec<_>>()).hash(&mut hasher);
+        }
+        for (name, group, progress) in stream.groups() {
+            (name, parts(progress.last_delivered)).hash(&mut hasher);
+            for pending in stream.pending(group, StreamId::ALL) {
+                (parts(pending.id), stream.consumer_name(pending.consumer)).hash(&mut hasher);
+            }
+        }
+        hasher.finish()
     }
 
     /// The order of the elements of a hash or a set depends on how it is stored, so it does not count.

@@ -1,4 +1,4 @@
-//! `ringkv import`, `export`, `backup` and `restore`: data from Redis into a cluster, and from a cluster into an RDB file or a running Redis.
+//! `ringkv import`, `verify`, `export`, `backup` and `restore`: data from Redis into a cluster, and from a cluster into an RDB file or a running Redis.
 //!
 //! These are ordinary clients, so every key is read and written with a quorum, and the size of the cluster does not
 //! matter. Each works through one pipelined batch at a time for each server, with blocking I/O, which also bounds its memory.
@@ -35,17 +35,19 @@ mod source;
 mod summary;
 mod temporary_key;
 mod upload;
+mod verify;
 
 use super::Failure;
 use super::output::failure;
 
-pub(crate) use arguments::{ExportArguments, ImportArguments};
+pub(crate) use arguments::{ExportArguments, ImportArguments, VerifyArguments};
 pub(crate) use backup::{BackupArguments, RestoreArguments};
 pub(super) use backup::{backup, restore};
 pub use backup::{chain, command_to_restore_rules};
 pub(super) use export::export;
 pub(super) use import::import;
 pub(super) use progress::note;
+pub(super) use verify::verify;
 
 /// How much of a key is shown in a message.
 const SHOWN_KEY_BYTES_MAX: usize = 100;
@@ -59,6 +61,11 @@ fn with_advice(mut failure: Failure, advice: &str) -> Failure {
 fn describe_key(database: u64, key: &[u8]) -> String {
     let (shown, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
     format!("key '{}{}' of database {database}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+}
+
+/// A name on one line. Text stays text, and only control characters, quotes and bytes of no text are escaped.
+fn shown(name: &[u8]) -> String {
+    str::from_utf8(name).map_or_else(|_| name.escape_ascii().to_string(), |name| name.escape_debug().to_string())
 }
 
 /// What [`failure`] was given.

@@ -124,6 +124,11 @@ impl<'a> Scan<'a> {
         Ok(Self { server, databases, seen: Seen::default(), warnings })
     }
 
+    /// The databases that have keys.
+    pub(super) fn used_databases(&self) -> Vec<u64> {
+        self.databases.iter().filter(|(_, size)| *size > 0).map(|(database, _)| *database).collect()
+    }
+
     /// About how many keys there are.
     pub(super) fn total(&self) -> u64 {
         self.databases.iter().map(|(_, size)| size).sum()
@@ -268,7 +273,7 @@ pub(super) fn next_page(
 
 /// The expiry is read before and after the value, so that a value is not paired with the expiry of another write. A
 /// transaction would contend with the cluster's writers.
-fn dump_keys(
+pub(super) fn dump_keys(
     server: &mut Client,
     database: u64,
     mut keys: Vec<Vec<u8>>,

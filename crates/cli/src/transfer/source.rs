@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringkv_base::rdb::Item;
+use ringkv_base::ring::Slot;
 
 use super::arguments::SourceArguments;
 use super::client::Client;
@@ -136,6 +137,12 @@ impl Source {
 
     pub(super) fn is_ringkv(&self) -> bool {
         self.kind == Kind::Ringkv
+    }
+
+    /// Whether a key with this name belongs to this server, and not to another shard.
+    pub(super) fn is_place_of(&self, key: &[u8]) -> bool {
+        let slot = i64::from(Slot::of_key(key).number());
+        self.shard.as_ref().is_none_or(|shard| shard.slots.iter().any(|&(first, last)| (first..=last).contains(&slot)))
     }
 
     /// Adds the keys of types that ringkv lacks to `omissions`. Only a server with modules, as Redis 8 is, can have any.

@@ -13,6 +13,7 @@ use crate::transfer::backup::setup::{PERMISSIONS, Setup};
 use crate::transfer::backup::state::{Fate, fate_of_setting};
 use crate::transfer::client::Client;
 use crate::transfer::progress::Warnings;
+use crate::transfer::shown;
 use crate::{Failure, print};
 
 /// They take all from a user, and unlike `reset` add no flag.
@@ -63,10 +64,6 @@ struct Difference<'a> {
     what: String,
     /// The command that ends it, or why it stays.
     remedy: Result<Vec<&'a [u8]>, &'static str>,
-}
-
-fn shown(name: &[u8]) -> String {
-    str::from_utf8(name).map_or_else(|_| name.escape_ascii().to_string(), |name| name.escape_debug().to_string())
 }
 
 /// The settings in which a cluster differs from a backup, with the values of the backup. Each that stays has the reason.
