@@ -75,6 +75,11 @@ pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {
     Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
 }
 
+/// These words as a shell takes them.
+pub(super) fn for_shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
+    shlex::Quoter::new().allow_nul(true).join(words).expect("only a NUL can be refused")
+}
+
 /// A table. Its first `text_columns` are aligned left, and the others right.
 pub(super) fn aligned(lines: &[impl AsRef<[String]>], text_columns: usize) -> String {
     let mut widths = vec![0; lines.first().map_or(0, |line| line.as_ref().len())];

@@ -3,6 +3,7 @@
 mod access;
 mod bank;
 mod continuous;
+mod dry_run;
 mod encodings;
 mod fields;
 mod files;

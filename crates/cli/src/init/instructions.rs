@@ -11,9 +11,7 @@ const ENABLE: &str = "sudo systemctl enable --now ringkv";
 
 /// A path as a shell takes it.
 fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = text.chars().all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
-    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    crate::output::for_shell([&*path.to_string_lossy()])
 }
 
 pub(super) fn after_founding(plan: &Plan, directory: &Path, maxmemory: &str) -> String {

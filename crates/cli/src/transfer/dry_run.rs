@@ -1,23 +1,67 @@
-//! `ringkv import --dry-run`: reads the whole source as an import would, writes nothing, and names all that cannot be kept.
+//! `ringkv import --dry-run`: reads the whole source as an import would, writes nothing, and names all that the cluster lacks.
 
 use ringkv_base::rdb::Item;
 use ringkv_base::time::WallClock;
 use ringkv_lua::Library;
 
-use super::client::Target;
+use super::client::{Client, Target};
 use super::files::Files;
-use super::loader::Limits;
+use super::loader::{Limits, Mode};
+use super::nodes::NodeInfo;
 use super::progress::{Progress, Warnings};
-use super::source::Sources;
+use super::room::{Forecast, PresentKeys};
+use super::source::{Source, Sources};
 use super::summary::{Omissions, Summary, keys, unsupported_parts};
 use super::upload::Joined;
+use super::usage::{Obstacles, set_command};
 use super::{ImportArguments, describe_key};
 use crate::{Failure, print};
 
-/// Fails as the import would if something cannot be kept, but only at the end.
+/// Fails at the end if the import, or an application after it, would fail.
 pub(super) fn run(arguments: &ImportArguments, target: &Target, warnings: &Warnings) -> Result<(), Failure> {
-    let limits = if target.is_named { Limits::of(&mut target.connect()?)? } else { Limits::default() };
-    let (mut findings, mut progress, mut count) = (Findings { limits, ..Findings::default() }, Progress::new(), 0);
+    let mut sources = match arguments.path {
+        Some(_) => Vec::new(),
+        None => Sources::find(&arguments.source, target.retry_period, warnings)?.servers,
+    };
+    let mut findings = Findings::default();
+    let mut obstacles = Obstacles::default();
+    if target.is_named {
+        let mut cluster = target.connect()?;
+        findings.limits = Limits::of(&mut cluster)?;
+        findings.forecast = empty_forecast(target, arguments.mode())?;
+        obstacles.compare(&mut sources, &mut cluster)?;
+        read(arguments, sources, &mut findings, warnings)?;
+        findings.add_obstacles(&cluster, arguments.skip_unsupported, &mut obstacles);
+    } else {
+        obstacles.add_unchecked("commands, settings, users and size", "name the cluster with --addr or --config");
+        read(arguments, sources, &mut findings, warnings)?;
+    }
+    let Findings { summary, omissions, .. } = findings;
+    print(&format!("Nothing was written. An import would take {summary}"))?;
+    let readiness = obstacles.report();
+    omissions.check(arguments.skip_unsupported)?;
+    print(&omissions.report())?;
+    readiness.and(arguments.require_complete(warnings))
+}
+
+/// The nodes of the cluster, before the import gives them any key.
+fn empty_forecast(target: &Target, mode: Mode) -> Result<Option<Forecast>, Failure> {
+    let nodes = NodeInfo::of_all(&target.with_members()?)?;
+    let rules = nodes.iter().find_map(|node| node.report.placement.clone()).map(|placement| placement.hash_tags);
+    let present_keys = if mode == Mode::Keep { PresentKeys::Stay } else { PresentKeys::AreIgnored };
+    Ok(Forecast::new(&nodes, present_keys, (rules.unwrap_or_default(), None), Vec::new()))
+}
+
+/// Adds all items of the files or the `sources` to `findings`.
+fn read(
+    arguments: &ImportArguments,
+    sources: Vec<Source>,
+    findings: &mut Findings,
+    warnings: &Warnings,
+) -> Result<(), Failure> {
+    let limits = findings.limits;
+    let mut progress = Progress::new();
+    let mut count = 0;
     let mut joined = Joined::default();
     let mut visit = |item: Item| {
         count += u64::from(matches!(item, Item::Entry(_)));
@@ -30,24 +74,19 @@ pub(super) fn run(arguments: &ImportArguments, target: &Target, warnings: &Warni
             item => findings.add(&item),
         }
     };
-    match &arguments.path {
-        Some(path) => Files::find(path, warnings)?.for_each_item(&mut visit)?,
-        None => {
-            for mut source in Sources::find(&arguments.source, target.retry_period, warnings)?.servers {
-                match if arguments.scan { None } else { source.request_snapshot()? } {
-                    Some(snapshot) => {
-                        snapshot.read(&mut visit)?;
-                        source.indexes()?.try_for_each(&mut visit)?;
-                    }
-                    None => source.scan(&mut |item, _| visit(item))?,
-                }
+    if let Some(path) = &arguments.path {
+        return Files::find(path, warnings)?.for_each_item(&mut visit);
+    }
+    for mut source in sources {
+        match if arguments.scan { None } else { source.request_snapshot()? } {
+            Some(snapshot) => {
+                snapshot.read(&mut visit)?;
+                source.indexes()?.try_for_each(&mut visit)?;
             }
+            None => source.scan(&mut |item, _| visit(item))?,
         }
     }
-    let Findings { summary, omissions, .. } = findings;
-    print(&format!("Nothing was written. An import would take {summary}"))?;
-    omissions.check(arguments.skip_unsupported)?;
-    print(&omissions.report())
+    Ok(())
 }
 
 #[derive(Default)]
@@ -55,12 +94,40 @@ struct Findings {
     limits: Limits,
     summary: Summary,
     omissions: Omissions,
+    /// `None` if the nodes do not tell their room.
+    forecast: Option<Forecast>,
+    /// The highest database that has a key.
+    last_database: u64,
 }
 
 impl Findings {
+    /// Adds the limits of the cluster that keep keys out.
+    fn add_obstacles(&self, cluster: &Client, skips_unsupported: bool, obstacles: &mut Obstacles) {
+        if self.last_database >= self.limits.databases && !skips_unsupported {
+            let problem = format!("The source has keys in database {}, which the cluster lacks.", self.last_database);
+            obstacles.add(problem, set_command(cluster, &[format!("databases={}", self.last_database + 1)]));
+        }
+        let Some(forecast) = &self.forecast else {
+            return obstacles.add_unchecked("size", "the nodes have not told their ring and their memory");
+        };
+        for shortage in forecast.shortages() {
+            let raise = set_command(cluster, &["maxmemory=SIZE".to_owned()]);
+            obstacles.add(format!("The keys do not fit: {shortage}."), format!("{raise}, or use more or larger nodes"));
+        }
+    }
+
     /// Counts an item, and prints a line for each part of it that cannot be kept.
     fn add(&mut self, item: &Item) -> Result<(), Failure> {
         self.omissions.note_module_data(item);
+        if let Item::Entry(entry) | Item::Part(entry) = item
+            && let Some(value) = &entry.content.value
+            && entry.expires_at.is_none_or(|time| time > WallClock::System.now())
+        {
+            self.last_database = self.last_database.max(entry.database);
+            if let Some(forecast) = &mut self.forecast {
+                forecast.add(entry, value, 1);
+            }
+        }
         let (mut parts, mut key) = (unsupported_parts(item, self.limits.databases), None);
         if let Item::Entry(entry) = item {
             key = Some((entry.database, entry.key.as_slice()));

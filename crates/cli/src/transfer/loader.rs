@@ -376,8 +376,8 @@ impl Loader {
     }
 }
 
-/// A setting of the cluster; `None` if the user may not ask.
-fn setting<T: FromStr>(cluster: &mut Client, name: &str) -> Result<Option<T>, Failure> {
-    let words = cluster.call(0, &[b"CONFIG", b"GET", name.as_bytes()])?.into_strings();
+/// A setting of a server; `None` if the user may not ask.
+pub(super) fn setting<T: FromStr>(server: &mut Client, name: &str) -> Result<Option<T>, Failure> {
+    let words = server.call(0, &[b"CONFIG", b"GET", name.as_bytes()])?.into_strings();
     Ok(words.and_then(|words| str::from_utf8(words.get(1)?).ok()?.parse().ok()))
 }

@@ -35,6 +35,7 @@ mod source;
 mod summary;
 mod temporary_key;
 mod upload;
+mod usage;
 mod verify;
 
 use super::Failure;
