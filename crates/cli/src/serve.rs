@@ -14,6 +14,9 @@ use super::{Failure, ServeArguments};
 /// The port of a node that runs without a file: the one that every Redis client tries.
 pub(super) const DEFAULT_PORT: u16 = 6379;
 
+const KEEPS_LOG: &str = "with `save \"\"` this node still keeps all data in the log in its `dir`, whereas Redis keeps none; \
+                         set `appendonly no` for that, or `appendonly yes` if the data are to be kept";
+
 /// The options with which a node serves.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
@@ -39,11 +42,19 @@ impl ServeArguments {
         config: Option<&Path>,
     ) -> Result<(ServeOptions, Vec<String>), Failure> {
         let mut warnings = self.read_directives()?;
-        let options = match redis_conf {
+        let mut options = match redis_conf {
             [] => self.options(config),
             files => self.options_with_redis_conf(files, &mut warnings),
         }?;
-        warnings.extend(persistence_warning(&options.server).map(str::to_owned));
+        if saves_nothing(&options.server) {
+            // The flags and the file of a single node mean what they mean to Redis, unless that would drop a log in use.
+            let has_log = options.server.dir.as_deref().is_some_and(LockedDirectory::has_log);
+            if config.is_none() && options.joined.is_none() && !has_log {
+                options.server.appendonly = Some(false);
+            } else {
+                warnings.push(KEEPS_LOG.to_owned());
+            }
+        }
         Ok((options, warnings))
     }
 
@@ -102,7 +113,7 @@ impl ServeArguments {
 
     /// Combines these arguments with the `files` of a redis.conf, and adds what differs from Redis to `warnings`.
     fn options_with_redis_conf(mut self, files: &[&Path], warnings: &mut Vec<String>) -> Result<ServeOptions, Failure> {
-        let RedisConf { mut config, arguments, acl_files, warnings: own, .. } =
+        let RedisConf { mut config, arguments, acl_files, data_of_redis, warnings: own, .. } =
             RedisConf::load(files).map_err(Failure::usage_error)?.with_files_located(self.settings.alone().dir);
         let shown = files.iter().map(|file| file.to_string_lossy()).collect::<Vec<_>>().join(" and ");
         let closes_port = self.port.is_none() && arguments.port == Some(0);
@@ -113,12 +124,20 @@ impl ServeArguments {
             let advice = "write a port, a `tls-port` or a `unixsocket`";
             return Err(Failure::usage_error(format!("{shown}: `port 0` leaves nothing to listen on; {advice}")));
         }
+        let dir_of_redis =
+            self.settings.alone().dir.or_else(|| config.server.dir.clone()).unwrap_or_else(|| ".".into());
         self.default_to_working_directory(&config.server);
         let (single, node) = self.single_node()?;
         config.cluster.nodes = single.cluster.nodes;
         warnings.extend(own.iter().map(|warning| format!("{shown}: {warning}")));
         let name = self.name_of_single_node(&config.server);
-        self.finish(config, (node, &name), files.iter().copied().find(|&file| file != STANDARD_INPUT))
+        let options = self.finish(config, (node, &name), files.iter().copied().find(|&file| file != STANDARD_INPUT))?;
+        if !options.server.dir.as_deref().is_some_and(LockedDirectory::was_used) {
+            let has_log = options.server.appendonly == Some(true);
+            let outcome = data_of_redis.require_none(&dir_of_redis, has_log);
+            outcome.map_err(|why| Failure::usage_error(format!("{shown}: {why}")))?;
+        }
+        Ok(options)
     }
 
     /// The name of the default directory of a node without a cluster.toml. Its port, or else its Unix socket, tells it from others
@@ -216,13 +235,9 @@ impl ServeArguments {
     }
 }
 
-/// The warning for settings with which this node keeps its data, and Redis does not.
-fn persistence_warning(server: &ServerConfig) -> Option<&'static str> {
-    let saves_nothing = server.appendonly.is_none() && server.save.as_ref().is_some_and(|rules| rules.0.is_empty());
-    (saves_nothing && server.dir.is_some()).then_some(
-        "with `save \"\"` this node still keeps all data in the log in its `dir`, whereas Redis keeps none; \
-         set `appendonly no` for that, or `appendonly yes` if the data are to be kept",
-    )
+/// Whether a node has a directory, in which Redis would keep nothing with these settings.
+fn saves_nothing(server: &ServerConfig) -> bool {
+    server.dir.is_some() && server.appendonly.is_none() && server.save.as_ref().is_some_and(|rules| rules.0.is_empty())
 }
 
 /// The only node of a cluster, or the only one with an address of this machine, or an error that asks for --node.

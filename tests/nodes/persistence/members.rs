@@ -113,5 +113,6 @@ fn a_node_without_keys_names_the_files_of_redis_that_it_does_not_load() {
         for part in ["`ringkv import d0/dump.rdb --addr", "d0/appendonlydir, an append-only file"] {
             assert_eq!(machine.log(0).contains(part), is_empty, "{part}");
         }
+        assert!(machine.ask(0, &["BGSAVE"]).is_error("ERR"));
     }
 }

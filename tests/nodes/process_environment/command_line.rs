@@ -61,7 +61,7 @@ fn check_takes_a_file_of_either_kind_and_flags() {
     for (name, text) in [
         (
             "redis.conf",
-            "port 7000\nappendonly yes\nreplicaof h 1\nunixsocket r.sock\nuser app on alldbs +@all -json.set",
+            "port 7000\nappendonly yes\nloadmodule m.so\nunixsocket r.sock\nuser app on alldbs +@all -json.set",
         ),
         ("users.conf", "user app on db=1"),
         ("c.toml", "[[nodes]]\nid = 'a'\naddr = 'a:1'"),
@@ -71,7 +71,8 @@ fn check_takes_a_file_of_either_kind_and_flags() {
     for (arguments, exit_code, part) in [
         ("check redis.conf", 0, "127.0.0.1:7000\nnode-1: log in . (appendfsync always), Unix socket r.sock\n"),
         ("--maxclients 7 check redis.conf", 0, "clients <= 7,"),
-        ("check redis.conf", 0, "warning: redis.conf: line 3: `replicaof` is ignored"),
+        ("check redis.conf", 0, "warning: redis.conf: line 3: `loadmodule` is ignored"),
+        ("--replicaof h 1 check redis.conf", 2, "`replicaof` cannot be obeyed"),
         ("check users.conf", 2, "`app` on line 1: rule 2 is wrong: A user cannot be limited to some databases"),
         ("--hz 10 check c.toml", 0, "c.toml: valid, but not ready for production"),
         ("--daemonize yes check c.toml", 0, "warning: the command line: `daemonize` is ignored: the node stays"),
@@ -319,24 +320,37 @@ fn a_relative_socket_is_in_dir() {
 }
 
 #[test]
-fn settings_with_which_redis_keeps_other_data_are_warned_of() {
+fn a_node_that_is_told_to_save_nothing_keeps_only_a_log_that_it_has() {
     let directory = tempfile::tempdir().unwrap();
-    for (text, flags, advice) in [
-        ("", "", None),
-        ("appendonly no", "", None),
-        ("dir d\nsave ''", "", Some("`appendonly no`")),
-        ("", "--dir d --save= ", Some("`appendonly no`")),
-        ("", "--dir d ", None),
-        ("save ''", "", None),
-        ("save 60 1", "", None),
-        ("dir d\nsave ''\nappendonly no", "", None),
-        ("dir d\nsave ''\nappendonly yes", "", None),
+    let has_warned = || fs::read_to_string(directory.path().join("log")).unwrap().contains("`appendonly no`");
+    for (flags, has_log, is_warned) in [
+        ("--save=", "no", false),
+        ("--save=", "no", false),
+        ("--appendonly yes", "yes", false),
+        ("--save=", "yes", true),
     ] {
-        fs::write(directory.path().join("redis.conf"), text).unwrap();
-        let (_, report) = run(directory.path(), &format!("{flags}check redis.conf"));
-        assert!(advice.map_or(!report.contains("warning"), |advice| report.contains(advice)), "{text}: {report}");
+        let (_node, mut client) = serve(directory.path(), &format!("--dir d {flags}"), "");
+        assert_eq!((setting(&mut client, "appendonly").as_str(), has_warned()), (has_log, is_warned), "{flags}");
+        assert_eq!(client.ask(&["INCR", "starts"]), Reply::Integer(1 + i64::from(is_warned)));
     }
-    let (_node, mut client) = serve(directory.path(), "--dir d --save=", "");
-    assert_eq!(setting(&mut client, "appendonly"), "yes");
-    assert!(fs::read_to_string(directory.path().join("log")).unwrap().contains("`appendonly no`"));
+}
+
+#[test]
+fn a_new_node_does_not_start_without_the_data_that_redis_would_load() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir_all(directory.path().join("d/appendonlydir")).unwrap();
+    fs::write(directory.path().join("d/old.rdb"), "REDIS").unwrap();
+    let check = |text: &str| {
+        fs::write(directory.path().join("redis.conf"), format!("dir d\n{text}")).unwrap();
+        run(directory.path(), "check redis.conf")
+    };
+    assert_eq!(check("").0, Some(0));
+    for (text, advice) in
+        [("dbfilename old.rdb", "mv d/old.rdb d/old.rdb.old"), ("appendonly yes", "ringkv import --from")]
+    {
+        let (code, report) = check(text);
+        assert!(code == Some(2) && report.contains(advice), "{report}");
+    }
+    drop(serve(directory.path(), "--dir d", ""));
+    assert_eq!(check("dbfilename old.rdb").0, Some(0));
 }

@@ -2,6 +2,7 @@
 //!
 //! Redis refuses every name that it does not know. ringkv cannot, since a later Redis may know more of them. But a node
 //! must not start without its password because of a typing mistake, so it refuses names that are close to a guard's.
+//! It also refuses a known directive without which it would lose data, or let clients do what Redis does not.
 
 use ringkv_base::config::Setting;
 
@@ -36,7 +37,7 @@ pub(super) enum Unread {
     Harmless,
     /// The operator may rely on it, or have mistyped it. The warning says so.
     Warned(String),
-    /// It was probably meant to be a guard. The error says which.
+    /// It guards data or access, or was probably meant to. The error says what to do.
     Refused(String),
 }
 
@@ -54,6 +55,9 @@ fn is_listed(name: &str) -> bool {
 
 /// Judges the directive `name`, in lower case. No text repeats one of its `values`, which may be passwords.
 pub(super) fn judge(name: &str, values: &[String]) -> Unread {
+    if let Some(reason) = reason_to_refuse(name, values) {
+        return Unread::Refused(format!("`{name}` cannot be obeyed: {reason}"));
+    }
     if is_listed(name) {
         let warning = consequence(name, values).map(|consequence| format!("`{name}` is ignored: {consequence}"));
         return warning.map_or(Unread::Harmless, Unread::Warned);
@@ -94,13 +98,38 @@ fn meant_guard(word: &str, nearest: &str) -> Option<&'static str> {
     GUARDS.iter().filter(is_meant).min_by_key(least_distance).map(|&(guard, _)| guard)
 }
 
+/// Why a node must not start without this directive, and what to do in its place.
+fn reason_to_refuse(name: &str, values: &[String]) -> Option<&'static str> {
+    let is = |expected: &str| values.join(" ").eq_ignore_ascii_case(expected);
+    Some(match name {
+        "rename-command" => {
+            "the command would stay available; remove the line, and forbid the command with a `user` line such as \
+             `user default on >PASSWORD ~* &* +@all -flushall`"
+        }
+        "replicaof" | "slaveof" if !is("no one") => {
+            "this node would copy nothing, and take writes; remove the line, and use `ringkv import --from` to follow a \
+             Redis, or `ringkv join` to add a node"
+        }
+        "min-replicas-to-write" | "min-slaves-to-write" if !is("0") => {
+            "this node would take writes without other copies; remove the line, and set `write_quorum` in a cluster"
+        }
+        "unixsocketgroup" if !is("") => {
+            "another group would get the socket; remove the line, and put the socket in a setgid directory of that group"
+        }
+        "tls-protocols" if !is("") && !values.join(" ").to_ascii_lowercase().contains("tlsv1.2") => {
+            "TLS 1.2 would be accepted; remove the line, or add TLSv1.2 to it"
+        }
+        "tls-auth-clients-user" if !is("off") => {
+            "a client with a certificate would be the user `default`; remove the line, and let clients send AUTH"
+        }
+        _ => return None,
+    })
+}
+
 /// What differs from Redis because this directive is ignored, if an operator has to know it.
 fn consequence(name: &str, values: &[String]) -> Option<&'static str> {
     let is = |expected: &str| values.join(" ").eq_ignore_ascii_case(expected);
     Some(match name {
-        "replicaof" | "slaveof" if !is("no one") => {
-            "this node copies nothing from that server, and takes writes; `ringkv import --from` copies and follows a Redis"
-        }
         "loadmodule" => {
             "ringkv loads no modules, so the commands of this one are missing unless they are those of JSON"
         }
@@ -110,18 +139,13 @@ fn consequence(name: &str, values: &[String]) -> Option<&'static str> {
         "cluster-enabled" if is("yes") => {
             "this is a single node; `ringkv join` adds others, and `cluster_enabled yes` makes INFO show a cluster"
         }
-        "min-replicas-to-write" | "min-slaves-to-write" if !is("0") => {
-            "this node takes writes without other copies; a cluster has `write_quorum` for that"
-        }
         "daemonize" if is("yes") => "the node stays in the foreground",
-        "unixsocketgroup" if !is("") => "the socket gets the group of the process, or that of its directory",
         "tls-protocols" => "TLS 1.2 and 1.3 are both accepted, and no other version",
         "tls-ciphers" | "tls-ciphersuites" => {
             "the ciphers cannot be chosen; all have forward secrecy and use AES-GCM or ChaCha20"
         }
         "tls-ca-cert-dir" => "only the authorities in `tls-ca-cert-file` are trusted",
         "tls-key-file-pass" => "the key has to be stored without a passphrase",
-        "tls-auth-clients-user" if !is("off") => "a certificate logs no user in; clients have to send AUTH",
         _ => return None,
     })
 }
@@ -190,9 +214,11 @@ mod tests {
     }
 
     #[test]
-    fn known_names_are_warned_of_only_if_something_depends_on_them() {
-        for line in ["replicaof h 1", "slaveof h 1", "loadmodule m.so", "tls-protocols TLSv1.3", "cluster-enabled yes"]
-        {
+    fn known_names_are_refused_or_warned_of_only_if_something_depends_on_them() {
+        for line in ["replicaof h 1", "slaveof h 1", "rename-command config x", "tls-protocols TLSv1.3"] {
+            assert!(matches!(judged(line), Unread::Refused(error) if error.contains("remove the line")), "{line}");
+        }
+        for line in ["loadmodule m.so", "tls-protocols TLSv1.2", "cluster-enabled yes"] {
             assert!(matches!(judged(line), Unread::Warned(warning) if warning.contains("is ignored: ")), "{line}");
         }
         for line in ["replicaof NO ONE", "cluster-enabled no", "hz 10", "bind-source-addr ::1", "search-timeout 1"] {

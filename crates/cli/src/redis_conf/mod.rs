@@ -1,6 +1,7 @@
 //! Reads a redis.conf as the settings of a single node, and names the directives that have no meaning here. Directives on the
 //! command line are read in the same way.
 
+mod data_of_redis;
 mod directives;
 mod files;
 mod users;
@@ -15,6 +16,7 @@ use std::str::FromStr;
 use ringkv_base::config::{LoadedConfig, SaveRules, Setting, Source, decode};
 
 use super::setting_flags::TLS_PORT;
+use data_of_redis::DataOfRedis;
 use directives::Unread;
 use files::{lines, read_file};
 
@@ -34,6 +36,7 @@ pub(super) struct RedisConf {
     pub(super) arguments: Arguments,
     /// The files that `aclfile` names. They are read once `dir` is final.
     pub(super) acl_files: Vec<PathBuf>,
+    pub(super) data_of_redis: DataOfRedis,
     /// What differs from Redis, for the operator.
     pub(super) warnings: Vec<String>,
     ignored: BTreeSet<String>,
@@ -59,13 +62,6 @@ impl RedisConf {
     pub(super) fn parse(files: &[(&Path, impl AsRef<[u8]>)]) -> Result<Self, String> {
         let mut conf = Self::new(LoadedConfig::default());
         files.iter().try_for_each(|(file, bytes)| conf.read(bytes.as_ref(), file, 0))?;
-        let dir_of_redis = conf.config.server.dir.clone().unwrap_or_else(|| ".".into());
-        for path in ["dump.rdb", "appendonlydir"].map(|name| dir_of_redis.join(name)) {
-            if path.exists() {
-                conf.warnings
-                    .push(format!("{} is not loaded; `ringkv import` brings in the data of Redis", path.display()));
-            }
-        }
         Ok(conf.with_ignored_listed())
     }
 
@@ -90,6 +86,7 @@ impl RedisConf {
             config,
             arguments: Arguments::default(),
             acl_files: Vec::new(),
+            data_of_redis: DataOfRedis::default(),
             warnings: Vec::new(),
             ignored: BTreeSet::new(),
             files: Vec::new(),
@@ -191,12 +188,9 @@ impl RedisConf {
                 };
                 users::declare(user, &mut self.config.cluster.users)?;
             }
-            "rename-command" => {
-                let command = values.first().ok_or("write a command")?;
-                self.warnings.push(format!(
-                    "`rename-command` is ignored, so {command} stays available; forbid it with a `user` line"
-                ));
-            }
+            "dbfilename" => self.data_of_redis.snapshot = value?.into(),
+            "appendfilename" => self.data_of_redis.log = value?.into(),
+            "appenddirname" => self.data_of_redis.log_directory = value?.into(),
             _ if let Some(setting) = Setting::of_directive(name) => self.set(setting, name, values)?,
             _ => return Ok(Directive::Unread(directives::judge(name, values))),
         }
@@ -329,9 +323,9 @@ mod tests {
     #[test]
     fn each_unknown_or_weighty_directive_has_a_warning_of_its_own() {
         let warnings =
-            load("hz 10\nreplicaof h 1\nloadmodule m.so\ntls-protocols TLSv1.3\ntimeuot 5").unwrap().warnings;
+            load("hz 10\ndaemonize yes\nloadmodule m.so\ntls-protocols TLSv1.2\ntimeuot 5").unwrap().warnings;
         let starts =
-            ["line 2: `replicaof`", "line 3: `loadmodule`", "line 4: `tls-protocols`", "line 5: `timeuot`", "these"];
+            ["line 2: `daemonize`", "line 3: `loadmodule`", "line 4: `tls-protocols`", "line 5: `timeuot`", "these"];
         assert_eq!(warnings.len(), starts.len(), "{warnings:?}");
         assert!(warnings.iter().zip(starts).all(|(warning, start)| warning.starts_with(start)), "{warnings:?}");
     }

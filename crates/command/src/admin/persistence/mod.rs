@@ -17,6 +17,10 @@ use crate::request::context::{Context, Flow};
 pub(crate) use limits::check_write;
 
 const IN_PROGRESS: &str = "ERR Background save already in progress";
+/// A nightly job sends BGSAVE and then copies this file, which would have the data of the day of the move for ever.
+const FILE_OF_REDIS: &str = "dump.rdb";
+const NOT_WRITTEN: &str = "ERR the dump.rdb in this node's directory is of Redis, and would not be written; \
+                           remove it, and use `ringkv backup` or `redis-cli --rdb` for copies";
 
 fn disk<'a>(context: &Context<'a>) -> Result<&'a Arc<Disk>, CommandError> {
     let disk = context.server.node.persistence.disk();
@@ -45,6 +49,9 @@ pub(crate) fn background_save(context: &mut Context<'_>) -> Result<Flow, Command
         2 if context.request.arg(1).eq_ignore_ascii_case(b"schedule") => true,
         _ => return Err(CommandError::Syntax),
     };
+    if context.server.settings.dir.as_ref().is_some_and(|dir| dir.join(FILE_OF_REDIS).exists()) {
+        return Err(CommandError::text(NOT_WRITTEN));
+    }
     if !may_schedule && disk(context)?.status().is_saving() {
         return Err(CommandError::text(IN_PROGRESS));
     }
