@@ -35,6 +35,7 @@ mod redis_conf;
 mod redis_flags;
 mod restart;
 mod ring;
+mod saving_nothing;
 mod secrets;
 mod serve;
 mod set;
@@ -107,6 +108,8 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
                 cli.redis_conf.as_deref().into_iter().chain(cli.standard_input.as_deref().map(Path::new)).collect();
             let (options, warnings) = cli.serve.resolve(&files, config)?;
             warn(warnings);
+            saving_nothing::mark(&options.server)
+                .map_err(|error| output::failure(format!("cannot write to `dir`: {error}")))?;
             serve(options)?;
         }
         Some(_) if cli.redis_conf.is_some() => {

@@ -9,13 +9,10 @@ use ringkv_cluster::disk::LockedDirectory;
 
 use super::network::local_ip;
 use super::redis_conf::{Arguments, RedisConf, STANDARD_INPUT, asks_for_disk, locate, read_acl_file};
-use super::{Failure, ServeArguments};
+use super::{Failure, ServeArguments, saving_nothing};
 
 /// The port of a node that runs without a file: the one that every Redis client tries.
 pub(super) const DEFAULT_PORT: u16 = 6379;
-
-const KEEPS_LOG: &str = "with `save \"\"` this node still keeps all data in the log in its `dir`, whereas Redis keeps none; \
-                         set `appendonly no` for that, or `appendonly yes` if the data are to be kept";
 
 /// The options with which a node serves.
 #[derive(Clone, Debug)]
@@ -46,15 +43,8 @@ impl ServeArguments {
             [] => self.options(config),
             files => self.options_with_redis_conf(files, &mut warnings),
         }?;
-        if saves_nothing(&options.server) {
-            // The flags and the file of a single node mean what they mean to Redis, unless that would drop a log in use.
-            let has_log = options.server.dir.as_deref().is_some_and(LockedDirectory::has_log);
-            if config.is_none() && options.joined.is_none() && !has_log {
-                options.server.appendonly = Some(false);
-            } else {
-                warnings.push(KEEPS_LOG.to_owned());
-            }
-        }
+        let is_single = config.is_none() && options.joined.is_none();
+        warnings.extend(saving_nothing::obey(&mut options.server, is_single));
         Ok((options, warnings))
     }
 
@@ -233,11 +223,6 @@ impl ServeArguments {
         cluster.nodes[0].addr = SocketAddr::new(ip, self.port_or(DEFAULT_PORT)).to_string();
         Ok((LoadedConfig { cluster, server: ServerConfig::default() }, NodeNumber(0)))
     }
-}
-
-/// Whether a node has a directory, in which Redis would keep nothing with these settings.
-fn saves_nothing(server: &ServerConfig) -> bool {
-    server.dir.is_some() && server.appendonly.is_none() && server.save.as_ref().is_some_and(|rules| rules.0.is_empty())
 }
 
 /// The only node of a cluster, or the only one with an address of this machine, or an error that asks for --node.

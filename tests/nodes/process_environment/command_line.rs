@@ -324,12 +324,12 @@ fn a_node_that_is_told_to_save_nothing_keeps_only_a_log_that_it_has() {
     let directory = tempfile::tempdir().unwrap();
     let has_warned = || fs::read_to_string(directory.path().join("log")).unwrap().contains("`appendonly no`");
     for (flags, has_log, is_warned) in [
-        ("--save=", "no", false),
-        ("--save=", "no", false),
-        ("--appendonly yes", "yes", false),
-        ("--save=", "yes", true),
+        ("--dir new --save=", "no", false),
+        ("--dir new --save=", "no", false),
+        ("--dir used", "yes", false),
+        ("--dir used --save=", "yes", true),
     ] {
-        let (_node, mut client) = serve(directory.path(), &format!("--dir d {flags}"), "");
+        let (_node, mut client) = serve(directory.path(), flags, "");
         assert_eq!((setting(&mut client, "appendonly").as_str(), has_warned()), (has_log, is_warned), "{flags}");
         assert_eq!(client.ask(&["INCR", "starts"]), Reply::Integer(1 + i64::from(is_warned)));
     }

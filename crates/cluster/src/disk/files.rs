@@ -10,7 +10,6 @@ use ringkv_base::util::file::File;
 use ringkv_base::util::fsync::{create_directories, sync_directory};
 
 use super::OpenError;
-use super::header::FileName;
 
 /// The file that is locked while a node uses the directory.
 const LOCK: &str = "ringkv.lock";
@@ -51,15 +50,6 @@ impl LockedDirectory {
     #[must_use]
     pub fn was_used(path: &Path) -> bool {
         path.join(LOCK).exists()
-    }
-
-    /// Whether a node has written a log into the directory at `path`.
-    #[must_use]
-    pub fn has_log(path: &Path) -> bool {
-        let is_log = |name: &str| matches!(FileName::parse(name), Some(FileName::Log(_)));
-        // A directory that cannot be read stops the start later.
-        let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
-        entries.any(|entry| entry.file_name().to_str().is_some_and(is_log))
     }
 
     /// Creates the directory if it is missing, and locks it.
