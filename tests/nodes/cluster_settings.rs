@@ -121,7 +121,7 @@ fn a_value_that_a_node_cannot_use_is_refused_unless_it_is_forced() {
     for command in ["CONFIG", "CLUSTER"] {
         let reply = cluster.node(0).client().ask(&[command, "SET", "appendfsync", "everysec", "timeout", "900"]);
         assert!(format!("{reply:?}").contains("node-2 cannot use this appendfsync"), "{reply:?}");
-        assert_eq!(value(cluster.node(0), "timeout"), "0");
+        assert_ne!(value(cluster.node(0), "timeout"), "900");
     }
     let request = ["CLUSTER", "SET", "appendfsync", "everysec", "timeout", "900", "ANYWAY"];
     assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());

@@ -26,7 +26,7 @@ fn the_remedies_of_a_dry_run_make_the_cluster_ready() {
         &["ACL SETUSER shop on >word ~it's:* +@all", "SWAPDB 0 1", "DEBUG SLEEP 0", "SELECT 5", "SET key value"],
     );
     let mut dry_run = follow(&redis, "--dry-run", port);
-    dry_run.expect(1, "call swapdb (1 times), which ringkv lacks");
+    dry_run.expect(1, "call swapdb, which ringkv lacks");
     assert!(!dry_run.text().contains("debug"), "{}", dry_run.text());
 
     let settings = remedies(&dry_run, "ringkv ");

@@ -126,7 +126,8 @@ fn servers_that_refuse_replication_are_scanned() {
     Transfer::start(&import, first.ports[0]).expect(1, "NOAUTH");
     Transfer::start(&format!("{import} --password secret"), first.ports[0]).expect(0, "copied once with SCAN");
     let import = format!("import --from redis://:secret@127.0.0.1:{}", first.ports[0]);
-    Transfer::start(&import, second.ports[0]).expect(0, "copied once with SCAN");
+    Transfer::start(&import, second.ports[0]).expect(1, "Stop its writers, and add --scan");
+    Transfer::start(&format!("{import} --scan --replace"), second.ports[0]).expect(0, "Imported");
     redis.assert_equals(second.ports[0]);
 }
 

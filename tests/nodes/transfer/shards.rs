@@ -64,6 +64,7 @@ fn all_shards_are_taken_unless_one_is_asked_for() {
     Transfer::start(&format!("{from} --all-shards=no --allow-incomplete"), port).expect_warning("only one shard");
     assert_keys(port, 100);
 
+    ask(masters[0].port, "ACL DELUSER reader");
     follow(&masters[1], "--dry-run", port).expect(0, "would take 300 keys");
     assert_keys(port, 0);
     follow(&masters[1], "--all-shards --scan", port).expect(0, "Imported 300 keys");

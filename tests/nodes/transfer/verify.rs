@@ -28,24 +28,21 @@ fn each_planted_difference_is_found() {
     let file = redis.directory.path().join("differences");
     follow(&redis, "--scan", port).expect(0, "Imported");
     // A consumer that only polls changes no data.
-    run(redis.port, &["SELECT 15", "XREADGROUP GROUP idle newcomer STREAMS stream:empty >"]);
+    run(redis.port, &["XREADGROUP GROUP idle newcomer STREAMS stream:empty >"]);
     verify(&redis, &file, port).expect(0, "are equal");
     assert!(!file.exists());
 
     run(redis.port, &["SET grün x", "SET kind x"]);
-    run(
-        port,
-        &["SADD kind x", "SELECT 3", "SET extra x", "SELECT 15", "PERSIST hash:small", "LSET list:large 5 other"],
-    );
-    run(port, &["SELECT 15", "ZINCRBY zset:small 1 1", "XACK stream:small workers 8-198"]);
+    run(port, &["SADD kind x", "SELECT 3", "SET extra x", "SELECT 15", "LSET list:large 5 other"]);
+    run(port, &["PERSIST hash:small", "ZINCRBY zset:small 1 1", "XACK stream:small workers 8-198"]);
     verify(&redis, &file, port).expect(1, "differ in 7 keys");
     let expected = [
+        "0\tanother expiry\thash:small",
         "0\tanother type\tkind",
+        "0\tanother value\tstream:small",
+        "0\tanother value\tzset:small",
         "0\tonly at the source\tgrün",
-        "15\tanother expiry\thash:small",
         "15\tanother value\tlist:large",
-        "15\tanother value\tstream:small",
-        "15\tanother value\tzset:small",
         "3\tonly in the cluster\textra",
     ];
     assert_eq!(sorted_lines(&file), expected);

@@ -94,7 +94,7 @@ impl Obstacles {
             match &replies[0] {
                 Reply::Array(found) if found[..] == [Reply::Null] => self.add(
                     format!(
-                        "Clients of the source call {} ({count} times), which ringkv lacks.",
+                        "Clients of the source call {}, which ringkv lacks (calls: {count}).",
                         shown(name.as_bytes())
                     ),
                     "Change these clients. If they are gone, send CONFIG RESETSTAT to the source.".to_owned(),
