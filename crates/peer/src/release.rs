@@ -21,7 +21,8 @@
 //! * It looks at each key of a check once, so several keys take a second check (`coordinator/reads/strict.rs`).
 //! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
 //!   (`coordinator/batch/counted_reads.rs`).
-//! * It knows no numbers of messages, so none has one while it is left (`coordinator/cluster/publish/numbering.rs`).
+//! * It knows no numbers of messages, so none has one, is held or is deposited while it is left
+//!   (`coordinator/cluster/publish/numbering.rs`, `coordinator/cluster/publish/deposits.rs`).
 //! * It passes on the unsaved entries of the settings, but does not apply them. So CONFIG SET and CLIENT PAUSE do not reach it,
 //!   except for the classes of events, which it is sent by `RNOTIFY` (`command/admin/config/config_set.rs`).
 //! * It knows neither `RTURN` nor `RUSERS GET`, so it counts as granting each turn, and is only offered a table in place

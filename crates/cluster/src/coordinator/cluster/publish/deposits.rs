@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::pubsub::{Deposit, Lane};
 use ringkv_base::ring::NodeNumber;
-use ringkv_peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest};
+use ringkv_peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest, Release};
 
 use super::numbering::{Numbering, is_confirmed};
 use crate::replica::FanOut;
@@ -49,7 +49,7 @@ impl Numbering<'_> {
     #[cold]
     pub(in crate::coordinator) fn deposit(self, receiver: NodeNumber, lane: Lane) -> Vec<(NodeNumber, Exchange)> {
         let position = *self.0.sent_numbers.lock(receiver, lane);
-        if position == 0 || is_on(Mutation::NumberIsNotDeposited) {
+        if position == 0 || !self.0.replica.all_have(Release::V0_7) || is_on(Mutation::NumberIsNotDeposited) {
             return Vec::new();
         }
         let deposit = Deposit { receiver, number: self.number(lane, position) };
