@@ -49,11 +49,14 @@ mod top;
 mod transfer;
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use ringkv_base::config::ClusterConfig;
+use ringkv_base::redis_version::RedisVersion;
 
 use output::{FAILURE, Failure, USAGE_ERROR, print, warn, write_final};
 
@@ -78,6 +81,10 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
     }
     let outcome = match environment::parse(&arguments) {
         Ok(cli) => execute(cli, serve),
+        Err(error) if error.kind() == ErrorKind::DisplayVersion && is_named_as_redis(&arguments) => {
+            let version = RedisVersion::default().full_text();
+            print(&format!("Redis server v={version} {}", error.render())).map(|()| 0)
+        }
         Err(error) => {
             // Help and version are "errors" that belong on standard output.
             let exit_code = if error.use_stderr() { ExitCode::from(USAGE_ERROR) } else { ExitCode::SUCCESS };
@@ -92,6 +99,11 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
         failure.report()
     };
     outcome.map_or_else(report, ExitCode::from)
+}
+
+/// Whether the program was started by a link that stands in for Redis. Tools such as pytest-redis check its version.
+fn is_named_as_redis(arguments: &[OsString]) -> bool {
+    arguments.first().is_some_and(|program| Path::new(program).ends_with("redis-server"))
 }
 
 fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Result<u8, Failure> {

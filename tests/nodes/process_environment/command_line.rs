@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
@@ -353,4 +354,11 @@ fn a_new_node_does_not_start_without_the_data_that_redis_would_load() {
     }
     drop(serve(directory.path(), "--dir d", ""));
     assert_eq!(check("dbfilename old.rdb").0, Some(0));
+}
+
+#[test]
+fn under_the_name_of_redis_its_version_comes_first() {
+    let output = ringkv_command(None).arg0("/usr/local/bin/redis-server").arg("--version").output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success() && text.starts_with("Redis server v=7.2.4 ringkv "), "{text}");
 }
