@@ -35,7 +35,7 @@ fn each_planted_difference_is_found() {
     run(redis.port, &["SET grün x", "SET kind x"]);
     run(port, &["SADD kind x", "SELECT 3", "SET extra x", "SELECT 15", "LSET list:large 5 other"]);
     run(port, &["PERSIST hash:small", "ZINCRBY zset:small 1 1", "XACK stream:small workers 8-198"]);
-    verify(&redis, &file, port).expect(1, "differ in 7 keys");
+    verify(&redis, &file, port).expect(1, "only at the source: 1 key, such as key 'grün'");
     let expected = [
         "0\tanother expiry\thash:small",
         "0\tanother type\tkind",

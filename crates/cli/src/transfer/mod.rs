@@ -60,8 +60,9 @@ fn with_advice(mut failure: Failure, advice: &str) -> Failure {
 
 /// Names a key in a message.
 fn describe_key(database: u64, key: &[u8]) -> String {
-    let (shown, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
-    format!("key '{}{}' of database {database}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+    let end = str::from_utf8(key).map_or(SHOWN_KEY_BYTES_MAX, |text| text.floor_char_boundary(SHOWN_KEY_BYTES_MAX));
+    let (beginning, rest) = key.split_at(end.min(key.len()));
+    format!("key '{}{}' of database {database}", shown(beginning), if rest.is_empty() { "" } else { "..." })
 }
 
 /// A name on one line. Text stays text, and only control characters, quotes and bytes of no text are escaped.
