@@ -185,23 +185,42 @@ async fn a_subscriber_learns_of_a_message_that_has_died_with_its_sender() {
     }
 }
 
-/// The proposer dies at each moment of the update in turn.
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_gets_the_large_message_of_a_dying_proposer_or_is_closed() {
+    const SCRIPT: &str =
+        r#"EVAL "redis.call('PUBLISH', 'news', string.rep('x', 2000000)) return redis.call('INCR', KEYS[1])" 1 k"#;
+    let mut closed = 0;
+    for death_ms in (5..120).step_by(10) {
+        let (payloads, is_closed) = kill_proposer(SCRIPT, "news", death_ms).await;
+        assert!(is_closed || payloads.len() == 1, "death after {death_ms} ms");
+        closed += usize::from(payloads.is_empty());
+    }
+    assert!(closed > 0, "no message has died");
+}
+
+/// Kills the proposer of `k` some time after another node has got a `command`, which has to count that key up once.
+/// Returns what a subscriber at the third node gets.
+async fn kill_proposer(command: &str, channel: &str, death_ms: u64) -> (Vec<String>, bool) {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    cluster.call(0, "CONFIG SET notify-keyspace-events E$").await;
+    let mut subscriber = cluster.connect(2);
+    subscriber.last_reply(&[&format!("SUBSCRIBE {channel}")]).await;
+    cluster.assign("k", 0);
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), 10));
+    let crash = async {
+        cluster.sleep_ms(death_ms).await;
+        cluster.crash(0);
+    };
+    let count = async { cluster.connect(1).last_reply(&[command]).await };
+    assert_eq!(tokio::join!(count, crash).0, ":1");
+    listen(subscriber).await
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_event_of_a_single_command_outlives_its_proposer() {
     for death_ms in (5..80).step_by(10) {
-        let cluster = Setup::new(3, (3, 2, 2)).start().await;
-        cluster.call(0, "CONFIG SET notify-keyspace-events E$").await;
-        let mut subscriber = cluster.connect(2);
-        subscriber.last_reply(&["SUBSCRIBE __keyevent@0__:incrby"]).await;
-        cluster.assign("k", 0);
-        cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), 10));
-        let crash = async {
-            cluster.sleep_ms(death_ms).await;
-            cluster.crash(0);
-        };
-        let mut client = cluster.connect(1);
-        assert_eq!(tokio::join!(client.last_reply(&["INCR k"]), crash).0, ":1");
-        assert_eq!(listen(subscriber).await, (vec!["k".to_owned()], false), "death after {death_ms} ms");
+        let heard = kill_proposer("INCR k", "__keyevent@0__:incrby", death_ms).await;
+        assert_eq!(heard, (vec!["k".to_owned()], false), "death after {death_ms} ms");
     }
 }
 

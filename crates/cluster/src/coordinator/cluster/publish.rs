@@ -217,7 +217,8 @@ impl ConsistentHashingKvStore {
         !messages.is_empty() && self.linked_nodes().any(|node| are_large(messages) || self.has_publish_backlog(node))
     }
 
-    /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call.
+    /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call,
+    /// and the numbers for the others are deposited.
     pub fn arrival_of_messages(&self) -> impl Future<Output = ()> {
         let mut marker = PeerMessage::from(PeerRequest::Heartbeat);
         marker.keep_publish_order();
@@ -225,7 +226,12 @@ impl ConsistentHashingKvStore {
         for node in self.linked_nodes() {
             asked.add(node, self.send_after_disk(node, marker.clone()));
         }
-        async move { drop(asked.replies(self.until_suspect()).await) }
+        async move {
+            let replies = asked.replies(self.until_suspect()).await;
+            let silent = AllNodes(self).others().filter(|node| !matches!(replies.get(node), Some(Some(_))));
+            let depositaries = Numbering(self).deposit_for(silent, Lane::AfterDisk);
+            drop(depositaries.replies(self.until_suspect()).await);
+        }
     }
 
     /// Publishes the events of expired and evicted keys, and then `messages`, which may tell of new values of these.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ringkv_base::binary::{put_bytes, take_all, take_bytes, take_flag};
 use ringkv_base::codec::LARGE_BULK_BYTES;
 use ringkv_base::mutation::{Mutation, is_on};
-use ringkv_base::pubsub::{Lane, Message, OwnedMessage};
+use ringkv_base::pubsub::{FeedClosed, Lane, Message, OwnedMessage};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::version::Version;
 use ringkv_peer::{Health, PeerReply};
@@ -22,6 +22,9 @@ use crate::coordinator::{ConsistentHashingKvStore, Numbering};
 
 /// The most bytes of the messages of one attempt.
 const BYTES_MAX: usize = 8 << 20;
+/// Stands in an entry for messages that are too long for it. They may have died with their proposer, so a node that is sent
+/// this closes its subscribers. No encoded message begins with this byte.
+pub(in crate::coordinator) const UNRECORDED: &[u8] = &[0xff];
 
 /// The encoded messages of the attempt under `ballot`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,6 +89,12 @@ pub(super) fn deliver(
     ballot: Version,
     encoded: &[u8],
 ) -> PeerReply {
+    if encoded == UNRECORDED {
+        if coordinator.delivered.insert(ballot) {
+            coordinator.node.subscriptions.close_all(FeedClosed::Gap);
+        }
+        return PeerReply::Ok;
+    }
     let messages = take_all(encoded, |input| {
         Some(Message { is_sharded: take_flag(input)?, channel: take_bytes(input)?, payload: take_bytes(input)? })
     });

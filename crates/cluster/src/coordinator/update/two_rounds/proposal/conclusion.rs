@@ -10,6 +10,7 @@ use ringkv_peer::{Reason, UpdateResult};
 
 use super::cached::cache_writes;
 use super::contention::{self, Event, Role, Situation, Step};
+use super::proof::OwnMessages;
 use super::{Effect, KeyState, KeyVersions, Next, Phase, Proposal, Purpose, StepContext};
 use crate::coordinator::QuorumError;
 use crate::coordinator::cluster::publish::are_large;
@@ -146,7 +147,7 @@ impl Proposal {
 
     /// The keys and the versions that its updates have read, if they have taken effect and publish.
     pub(in crate::coordinator::update) fn bases_of_messages(&self) -> impl Iterator<Item = (&Bytes, Version)> {
-        let publishes = self.proof.has_own_publication || are_large(self.unrecorded_messages());
+        let publishes = self.proof.own_messages == OwnMessages::Recorded || are_large(self.unrecorded_messages());
         let keys = if publishes && self.is_done() { &self.keys[..] } else { &[] };
         keys.iter().map(|key| (&key.name, key.base()))
     }
@@ -171,7 +172,7 @@ impl Proposal {
         let Some(Workspace { outputs, messages, .. }) = self.computation.latest.take() else {
             return Next::Reply(Vec::new());
         };
-        if !self.proof.has_own_publication {
+        if self.proof.own_messages != OwnMessages::Recorded {
             self.computation.unrecorded_messages = messages;
         }
         let result = |(Output { reply, changed_slots, further_keys, .. }, update): (Output, &QueuedUpdate)| {

@@ -14,7 +14,7 @@ use super::context::StepContext;
 use super::key::{KeyState, KeyVersions, ProposalKey};
 use super::kind::Kind;
 use crate::coordinator::ledger::marks::OpenWrite;
-use crate::coordinator::ledger::publications::Publication;
+use crate::coordinator::ledger::publications::{Publication, UNRECORDED};
 use crate::coordinator::ledger::review::{Review, ReviewedKey};
 use crate::coordinator::update::compute::workspace::{STORED_BYTES_MAX, Workspace};
 use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
@@ -37,7 +37,19 @@ pub(super) struct Proof {
     pub(super) decisions: HashMap<Version, (Decision, KeyVersions)>,
     /// What has to be published if the attempt succeeds: by requests that it decides, then by its own.
     pub(super) publications: Vec<Publication>,
-    pub(super) has_own_publication: bool,
+    pub(super) own_messages: OwnMessages,
+}
+
+/// What the entry of an attempt has of its messages.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum OwnMessages {
+    /// It publishes none.
+    #[default]
+    None,
+    /// They are the last of its publications.
+    Recorded,
+    /// They are too long, so it has only a mark.
+    Unrecorded,
 }
 
 /// The requests that these updates decide. Such updates are in groups of one key.
@@ -192,7 +204,9 @@ impl Proof {
     pub(super) fn keep_messages(&mut self, ballot: Version, updates: &[QueuedUpdate], computed: &Workspace) {
         if let Some(publication) = computed.publication(ballot, updates) {
             self.publications.push(publication);
-            self.has_own_publication = true;
+            self.own_messages = OwnMessages::Recorded;
+        } else if !computed.messages.is_empty() {
+            self.own_messages = OwnMessages::Unrecorded;
         }
     }
 
@@ -219,8 +233,9 @@ impl Proof {
             room -= reply.len();
             Receipt { reply, ..receipt }
         };
-        let messages = match self.publications.last() {
-            Some(own) if self.has_own_publication => &own.messages[..],
+        let messages = match (self.own_messages, self.publications.last()) {
+            (OwnMessages::Recorded, Some(own)) => &own.messages[..],
+            (OwnMessages::Unrecorded, _) => UNRECORDED,
             _ => &[],
         };
         Entry { is_mark: false, ballot, keys, receipts: receipts.map(fitting).collect(), messages }.to_vec()
