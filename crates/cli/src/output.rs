@@ -75,7 +75,7 @@ pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {
     Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
 }
 
-/// These words as a shell takes them.
+/// Joins words into a command line, and quotes those that a shell would interpret.
 pub(super) fn for_shell<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     shlex::Quoter::new().allow_nul(true).join(words).expect("only a NUL can be refused")
 }

@@ -1,7 +1,7 @@
 //! `save ""` without `appendonly`, with which Redis keeps no key on its disk.
 //!
-//! A single node does the same, unless its directory was in use with a log, on which its user relies. The files of the data
-//! do not show that, so a directory that is used without a log gets a mark.
+//! A single node does the same, unless its directory was in use with a log, on which its user relies. The files of the
+//! data do not show that, so a directory that is used without a log gets a mark.
 
 use std::io;
 
@@ -20,7 +20,10 @@ fn has_no_save_rules(server: &ServerConfig) -> bool {
 
 /// Switches the log off if Redis would have none. Returns a warning if this node keeps it nevertheless.
 pub(super) fn obey(server: &mut ServerConfig, is_single: bool) -> Option<String> {
-    let dir = server.dir.as_ref().filter(|_| server.appendonly.is_none() && has_no_save_rules(server))?;
+    if server.appendonly.is_some() || !has_no_save_rules(server) {
+        return None;
+    }
+    let dir = server.dir.as_ref()?;
     if is_single && (!LockedDirectory::was_used(dir) || dir.join(MARK).exists()) {
         server.appendonly = Some(false);
         return None;

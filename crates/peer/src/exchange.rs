@@ -59,7 +59,8 @@ impl PeerResponse {
 /// Why a message has fewer replies than requests.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LinkFault {
-    /// The link is down. No part of the message was sent, nor will be, unless it is one for subscribers that the link holds.
+    /// The link is down. No part of the message was sent, nor will be, unless it is one for subscribers that the link
+    /// holds.
     #[error("the peer is down")]
     Down,
     /// Too much is queued for the peer already. No part of the message was sent, nor will be.

@@ -164,7 +164,8 @@ pub trait NodeCommunicator: Send + Sync + 'static {
         false
     }
 
-    /// Whether the link to `to` has gone down only a moment ago, so that it holds messages for subscribers while it is down.
+    /// Whether the link to `to` has gone down only a moment ago, so that it holds messages for subscribers while it is
+    /// down.
     fn holds_messages(&self, to: NodeNumber) -> bool {
         let _ = to;
         false

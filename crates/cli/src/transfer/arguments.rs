@@ -65,7 +65,8 @@ pub(crate) struct ImportArguments {
     /// Leave out and report what ringkv cannot keep (such as modules' data) instead of stopping
     #[arg(long)]
     pub(super) skip_unsupported: bool,
-    /// Write nothing, and name all data, commands, settings and users that the cluster lacks. Without --addr and --config, the default limits apply
+    /// Write nothing, and name all data, commands, settings and users that the cluster lacks. Without --addr and
+    /// --config, the default limits apply
     #[arg(long, conflicts_with = "resume_after")]
     pub(super) dry_run: bool,
     /// Pass over so many keys of the files: the number that an interrupted import has shown last

@@ -1,4 +1,5 @@
-//! `ringkv import --dry-run`: reads the whole source as an import would, writes nothing, and names all that the cluster lacks.
+//! `ringkv import --dry-run`: reads the whole source as an import would, writes nothing, and names all that the cluster
+//! lacks.
 
 use ringkv_base::rdb::Item;
 use ringkv_base::time::WallClock;

@@ -190,7 +190,8 @@ impl Source {
         scan.read_server(&mut |item| visit(item, total))
     }
 
-    /// As [`Self::scan`], but warns if the copy may lack writes. `are_writers_stopped` is what the user has promised.
+    /// Visits all that the server holds once, and warns if it may have taken writes meanwhile.
+    /// `are_writers_stopped` is what the user has promised.
     pub(super) fn copy_once(
         &mut self,
         are_writers_stopped: bool,

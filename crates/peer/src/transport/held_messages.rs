@@ -1,8 +1,8 @@
 //! Holds the messages for subscribers while a link is down for a moment: a plain state machine.
 //!
-//! A peer that refuses connections may be dead, so its link is down at once and no request waits for it. But a proxy may
-//! only be restarting. So for one timeout the link holds these messages, which is as long as they can wait in a connection
-//! that stalls. Their exchanges end at once all the same.
+//! A peer that refuses connections may be dead, so its link is down at once and no request waits for it. But a proxy
+//! may only be restarting. So for one timeout the link holds these messages, which is as long as they can wait in a
+//! connection that stalls. Their exchanges end at once all the same.
 
 use ringkv_base::version::Incarnation;
 use tokio::time::Instant;

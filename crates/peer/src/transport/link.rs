@@ -172,8 +172,8 @@ impl Link {
         self.wake(pipeline.push(message, (nobody.into(), Vec::new())));
     }
 
-    /// Takes the queues of a connection that has ended, and begins to hold the messages for subscribers. After a timeout
-    /// these have waited long enough.
+    /// Takes the queues of a connection that has ended, and begins to hold the messages for subscribers. After a
+    /// timeout these have waited long enough.
     fn take_pipeline(&self, fault: &LinkFault) -> Option<Pipeline> {
         let mut guard = self.pipeline.lock();
         let mut pipeline = guard.take()?;

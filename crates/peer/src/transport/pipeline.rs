@@ -479,7 +479,8 @@ impl Pipeline {
         lost.into_iter().filter_map(|exchange| exchange.finish(Some(fault.clone()), self.incarnation)).collect()
     }
 
-    /// Takes the messages for subscribers that are neither answered nor overdue, in their order. The connection must be closed next.
+    /// Takes the messages for subscribers that are neither answered nor overdue, in their order. The connection must be
+    /// closed next.
     pub(super) fn take_back_for_subscribers(&mut self) -> impl Iterator<Item = PeerMessage> {
         let open = self.sent.iter_mut().chain(&mut self.queued).filter(|exchange| exchange.recipient.is_some());
         open.filter(|exchange| exchange.outlasts_cut).filter_map(|exchange| {

@@ -1,7 +1,8 @@
 //! `ringkv verify`: compares all keys of running servers with those of the cluster.
 //!
-//! One pass lists the keys of the source and reads each at both sides. A second one lists those of the cluster, and asks the
-//! source whether it has them. Only the keys that seem to differ are remembered, so memory does not grow with the data.
+//! One pass lists the keys of the source and reads each at both sides. A second one lists those of the cluster, and
+//! asks the source whether it has them. Only the keys that seem to differ are remembered, so memory does not grow with
+//! the data.
 
 mod judge;
 mod report;

@@ -217,8 +217,8 @@ impl ConsistentHashingKvStore {
         !messages.is_empty() && self.linked_nodes().any(|node| are_large(messages) || self.has_publish_backlog(node))
     }
 
-    /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before the call,
-    /// and the numbers for the others are deposited.
+    /// The future ends when the nodes that are not silent have all messages and writes that this one has sent before
+    /// the call, and the numbers for the others are deposited.
     pub fn arrival_of_messages(&self) -> impl Future<Output = ()> {
         let mut marker = PeerMessage::from(PeerRequest::Heartbeat);
         marker.keep_publish_order();

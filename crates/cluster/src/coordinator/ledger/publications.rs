@@ -22,8 +22,8 @@ use crate::coordinator::{ConsistentHashingKvStore, Numbering};
 
 /// The most bytes of the messages of one attempt.
 const BYTES_MAX: usize = 8 << 20;
-/// Stands in an entry for messages that are too long for it. They may have died with their proposer, so a node that is sent
-/// this closes its subscribers. No encoded message begins with this byte.
+/// Stands in an entry for messages that are too long for it. They may have died with their proposer, so a node that is
+/// sent this closes its subscribers. No encoded message begins with this byte.
 pub(in crate::coordinator) const UNRECORDED: &[u8] = &[0xff];
 
 /// The encoded messages of the attempt under `ballot`.
@@ -48,8 +48,8 @@ impl Publication {
         (!out.is_empty()).then(|| Self { ballot, messages: out.into() })
     }
 
-    /// Sends it to all nodes that may have subscribers. The future ends when those have it that are neither slow nor silent,
-    /// and the numbers for the others are deposited.
+    /// Sends it to all nodes that may have subscribers. The future ends when those have it that are neither slow nor
+    /// silent, and the numbers for the others are deposited.
     pub(in crate::coordinator) fn publish(
         &self,
         coordinator: &Arc<ConsistentHashingKvStore>,

@@ -1,7 +1,7 @@
 //! Asks the linked nodes whether they can use new settings, and what these would cost them, before any of them changes.
 //!
-//! Each node judges for itself: only it knows its directory, its keys, its clients, and the values that a reset brings back.
-//! A node that does not answer has no say.
+//! Each node judges for itself: only it knows its directory, its keys, its clients, and the values that a reset brings
+//! back. A node that does not answer has no say.
 
 use std::sync::Arc;
 

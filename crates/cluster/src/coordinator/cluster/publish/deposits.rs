@@ -1,6 +1,7 @@
 //! Lets a node learn of the messages that it has missed even if their sender dies.
 //!
-//! A publisher waits for no node that is down, silent or slow. So before it gets its reply, the number of its message is
+//! A publisher waits for no node that is down, silent or slow. So before it gets its reply, the number of its message
+//! is
 //! *deposited* with third nodes, the *depositaries*, until as many nodes know of it as would keep a write. A depositary tells the
 //! receiver that number once the message has had its time to arrive.
 

@@ -1,9 +1,9 @@
 //! Sees to it that a subscriber gets all its messages, or is closed.
 //!
 //! A node numbers the messages that it has for each other node, also those that it cannot send. A link sends them again
-//! after a reset or a short cut, and the receiver drops what it has got before (`base/pubsub/numbers.rs`). At a gap it closes
-//! its subscribers. A lost message may be the last one for a long time, so the sender also tells its last number.
-//! In case the sender dies first, third nodes get the numbers of messages that may be lost (`deposits.rs`).
+//! after a reset or a short cut, and the receiver drops what it has got before (`base/pubsub/numbers.rs`). At a gap it
+//! closes its subscribers. A lost message may be the last one for a long time, so the sender also tells its last
+//! number. In case the sender dies first, third nodes get the numbers of messages that may be lost (`deposits.rs`).
 //!
 //! A node that is cut off hears of no gap. So it closes its subscribers by itself.
 
@@ -77,8 +77,8 @@ impl<'a> Numbering<'a> {
 
     /// Sends a request to a node whose link is down. Returns the wait for the answer, if one can come.
     ///
-    /// A link that still holds messages gets it even if a third node passes it on. Once that link is up again, its first
-    /// messages would otherwise overtake the last ones on the longer way.
+    /// A link that still holds messages gets it even if a third node passes it on. Once that link is up again, its
+    /// first messages would otherwise overtake the last ones on the longer way.
     #[cold]
     pub(in crate::coordinator) fn send_without_link(
         self,
@@ -144,7 +144,8 @@ impl<'a> Numbering<'a> {
         })
     }
 
-    /// Closes the clients that can no longer rely on this node, if its contact is worse than `before`. Returns the present one.
+    /// Closes the clients that can no longer rely on this node, if its contact is worse than `before`. Returns the
+    /// present one.
     fn close_clients_if_cut_off(self, before: Contact) -> Contact {
         let contact = if !self.is_cut_off() || is_on(Mutation::CutOffNodeKeepsSubscribers) {
             Contact::Kept

@@ -188,7 +188,8 @@ impl Workspace {
         self.stored_bytes
     }
 
-    /// The messages as the ledgers keep them, unless no update of the group has an id under which its outcome could be asked for.
+    /// The messages as the ledgers keep them, unless no update of the group has an id under which its outcome could be
+    /// asked for.
     pub(in crate::coordinator::update) fn publication(
         &self,
         ballot: Version,
