@@ -296,3 +296,10 @@ fn a_node_that_small_keys_fill_evicts_cold_pages_for_other_writes() {
         PowerCutOfOne,Cache,SmallKeys,Indexes,Invalidations";
     assert_holds(features, 891_170_047..891_170_048);
 }
+
+#[test]
+fn a_group_of_copies_is_admitted_with_all_that_it_holds() {
+    let features = "FiveNodes,StrictReads,SyncAlways,MemoryLimit,EvictsAllKeys,NoHints,Distance,Leave,Hang,SmallKeys,\
+        Listings,Copies";
+    assert_holds(features, 891_174_189..891_174_190);
+}

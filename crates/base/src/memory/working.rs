@@ -315,7 +315,9 @@ impl WorkingMemory {
     #[must_use]
     pub fn admit_quick_work(&self, need: Need) -> bool {
         let room = self.room();
-        need.growth <= room.growth && self.taken(room).saturating_add(need.bytes) <= room.capacity
+        // The capacity includes the memory that the keys leave free, of which pending results are about to take a part.
+        let taken = self.taken(room).saturating_add(self.0.growth.pending());
+        need.growth <= room.growth && taken.saturating_add(need.bytes) <= room.capacity
     }
 
     /// What results add to the keys before the limit sees it.

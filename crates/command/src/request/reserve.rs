@@ -70,7 +70,9 @@ fn large_write(context: &mut UpdateContext<'_>, bytes: usize, growth: usize) -> 
     let Some(room) = context.memory.map(WorkingMemory::room) else { return Ok(()) };
     refuse_if_full(context, room, growth)?;
     let copies = bytes.saturating_mul(room.copies);
-    require(context, Use::Copies, Need { bytes: copies, growth: if context.is_nested { 0 } else { growth } })?;
+    // A job has reserved the value while it built it. A quick run has not, and its group holds both until it ends.
+    let unreserved = if context.must_be_quick() { bytes.saturating_add(copies) } else { copies };
+    require(context, Use::Copies, Need { bytes: unreserved, growth: if context.is_nested { 0 } else { growth } })?;
     context.pending_bytes += bytes + copies;
     grow_keys(context, room, growth, growth)
 }
