@@ -7,7 +7,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use super::arguments::{Arguments, type_name};
 use super::buffer::Buffer;
 use super::json_reader::JsonReader;
-use super::json_settings::{DEPTH_MAX, InvalidNumbers, METHODS, Settings};
+use super::json_settings::{ARRAY_MARK, DEPTH_MAX, InvalidNumbers, METHODS, Settings};
 use super::run_state::RunState;
 use super::{errors, limits, numbers};
 
@@ -118,16 +118,31 @@ impl Encoder<'_> {
         if depth > self.settings.encode_depth_max.get().min(DEPTH_MAX) {
             return Err(errors::text(self.lua, format!("Cannot serialise, excessive nesting ({depth})")));
         }
+        if self.is_marked_as_array(table)? {
+            return self.array(table, i64::try_from(table.raw_len()).unwrap_or(i64::MAX), depth);
+        }
         match self.array_length(table)? {
-            Some(length @ 1..) => {
-                for index in 1..=length {
-                    self.text.push(if index == 1 { b"[" } else { b"," })?;
-                    self.value(&table.raw_get(index)?, depth + 1)?;
-                }
-                self.text.push(b"]")
-            }
+            Some(length @ 1..) => self.array(table, length, depth),
             _ => self.object(table, depth),
         }
+    }
+
+    fn is_marked_as_array(&self, table: &Table) -> mlua::Result<bool> {
+        if !table.has_metatable() {
+            return Ok(false);
+        }
+        table.metatable().map_or(Ok(false), |metatable| self.run.readable(&metatable)?.raw_get(ARRAY_MARK))
+    }
+
+    fn array(&mut self, table: &Table, length: i64, depth: i32) -> mlua::Result<()> {
+        self.text.push(b"[")?;
+        for index in 1..=length {
+            if index > 1 {
+                self.text.push(b",")?;
+            }
+            self.value(&table.raw_get(index)?, depth + 1)?;
+        }
+        self.text.push(b"]")
     }
 
     fn object(&mut self, table: &Table, depth: i32) -> mlua::Result<()> {

@@ -4,7 +4,7 @@ use mlua::Lua;
 
 use super::c_api::Builder;
 use super::errors;
-use super::json_settings::{DEPTH_MAX, Settings};
+use super::json_settings::{ARRAY_MARK, DEPTH_MAX, Settings};
 use super::limits::Limits;
 
 /// A part of a document.
@@ -127,6 +127,14 @@ impl<'a> JsonReader<'a> {
     fn array(&mut self, builder: &mut Builder<'_>) -> mlua::Result<()> {
         self.descend()?;
         builder.table(0, 0)?;
+        if self.settings.marks_arrays.get() {
+            // Each array gets a metatable of its own, so that no script can change that of another one.
+            builder.table(0, 1)?;
+            builder.string(ARRAY_MARK.as_bytes())?;
+            builder.boolean(true);
+            builder.add_pair(0)?;
+            builder.set_metatable();
+        }
         let mut token = self.token();
         if !matches!(token, Token::ArrayEnd) {
             for count in 0.. {

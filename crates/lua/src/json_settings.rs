@@ -11,6 +11,9 @@ use super::arguments::Arguments;
 /// Whatever a script sets, tables nested deeper are an error: each level takes stack.
 pub(super) const DEPTH_MAX: i32 = 1000;
 
+/// A table whose metatable has this field is encoded as an array, even if it is empty.
+pub(super) const ARRAY_MARK: &str = "__is_cjson_array";
+
 /// What to do with infinite numbers and those that are none.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum InvalidNumbers {
@@ -32,6 +35,8 @@ pub(super) struct Settings {
     pub(super) digits: Cell<i32>,
     pub(super) encode_invalid: Cell<InvalidNumbers>,
     pub(super) decode_invalid: Cell<bool>,
+    /// Whether decoded arrays get a metatable with [`ARRAY_MARK`].
+    pub(super) marks_arrays: Cell<bool>,
     /// Shown, and without effect: there is no buffer to keep.
     keep_buffer: Cell<bool>,
 }
@@ -47,6 +52,7 @@ impl Default for Settings {
             digits: Cell::new(14),
             encode_invalid: Cell::new(InvalidNumbers::Refused),
             decode_invalid: Cell::new(true),
+            marks_arrays: Cell::new(false),
             keep_buffer: Cell::new(true),
         }
     }
@@ -64,6 +70,7 @@ impl Settings {
         self.digits.swap(&defaults.digits);
         self.encode_invalid.swap(&defaults.encode_invalid);
         self.decode_invalid.swap(&defaults.decode_invalid);
+        self.marks_arrays.swap(&defaults.marks_arrays);
         self.keep_buffer.swap(&defaults.keep_buffer);
     }
 }
@@ -72,7 +79,8 @@ impl Settings {
 pub(super) type Method = fn(&Arguments<'_>, &Settings) -> mlua::Result<MultiValue>;
 
 /// The functions by their names.
-pub(super) const METHODS: [(&str, Method); 7] = [
+pub(super) const METHODS: [(&str, Method); 8] = [
+    ("decode_array_with_array_mt", |args, settings| switch_setting(args, &settings.marks_arrays)),
     ("encode_sparse_array", encode_sparse_array),
     ("encode_max_depth", |args, settings| integer_setting(args, 1, &settings.encode_depth_max, 1, i32::MAX)),
     ("decode_max_depth", |args, settings| integer_setting(args, 1, &settings.decode_depth_max, 1, i32::MAX)),

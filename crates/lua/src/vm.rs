@@ -302,10 +302,9 @@ fn failure(lua: &Lua, state: &Rc<RunState>, error: Value) -> mlua::Result<Value>
     }
     let carried = state.carried.take();
     let error = errors::to_lua(lua, error, carried)?;
-    if let Value::Table(table) = &error
-        && let Value::String(text) = table.raw_get("err")?
-    {
-        return Ok(Value::String(text));
+    if let Value::Table(table) = &error {
+        let text = lua.coerce_string(table.raw_get("err")?)?;
+        return text.map_or_else(|| lua.create_string("ERR unknown error"), Ok).map(Value::String);
     }
     let text = match state.readable(&lua.globals())?.raw_get::<Function>("tostring")?.call::<LuaString>(&error) {
         Ok(text) => text,

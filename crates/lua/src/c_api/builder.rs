@@ -124,6 +124,15 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Makes the top table the metatable of the table below it.
+    pub(crate) fn set_metatable(&mut self) {
+        self.assert_table_below(0);
+        self.assert_table_below(1);
+        // SAFETY: both tables are there.
+        unsafe { ffi::lua_setmetatable(self.state, -2) };
+        self.height -= 1;
+    }
+
     /// Counts a value that the caller pushes.
     fn push(&mut self) -> *mut lua_State {
         assert!(self.height < self.room, "a value belongs into a table");
