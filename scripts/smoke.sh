@@ -166,7 +166,7 @@ check_modes() {
     for i in {1..1000}; do printf 'SET pipe:%d %d\r\n' "$i" "$i"; done >"$TEMP/pipe"
     expect_match "redis-cli --pipe" 'errors: 0, replies: 1000' "$(timeout 30 redis-cli -p "$port" --pipe <"$TEMP/pipe" 2>&1 || true)"
     expect "a piped key" 777 "$(cli "${PORTS[0]}" GET pipe:777)"
-    expect_match "INFO names the version that it is compatible with" 'redis_version:7\.2\.4' "$(cli "$port" INFO server)"
+    expect_match "INFO names the version that it is compatible with" 'redis_version:8\.8\.0' "$(cli "$port" INFO server)"
 }
 
 check_counting() {
@@ -187,7 +187,7 @@ same_as_redis() {
 check_errors() {
     expect "unknown command" "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' " "$(cli "${PORTS[0]}" NOSUCH a b)"
     # This is the text of Redis 7.0. That of Redis 8.8 ends after the name, so the reference server is not asked.
-    expect "unknown command without arguments" "ERR unknown command 'NOSUCH', with args beginning with: " "$(cli "${PORTS[0]}" NOSUCH)"
+    expect "unknown command without arguments" "ERR unknown command 'NOSUCH'" "$(cli "${PORTS[0]}" NOSUCH)"
     same_as_redis nosuch "$(printf 'x%.0s' {1..200})"
     same_as_redis GET
     same_as_redis SET k

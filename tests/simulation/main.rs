@@ -17,6 +17,7 @@ mod bystanders;
 mod chains;
 #[path = "../support/checker/mod.rs"]
 mod checker;
+mod claiming_scenarios;
 mod clients;
 mod cold_scenarios;
 mod collections;

@@ -462,3 +462,34 @@ async fn searches_and_transfers_go_on_beside_a_node_of_the_previous_release() {
         assert!(cluster.connect(node).last_reply(&[SUM]).await.ends_with("\r\n0"));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_temporary_index_goes_with_its_documents_once_all_nodes_have_left_it_alone() {
+    let cluster = Setup::new(5, (3, 2, 2)).start().await;
+    let exist = async || cluster.call(0, "EXISTS doc:1 doc:2 other").await;
+    let created = cluster.call(1, "FT.CREATE all PREFIX 1 doc: TEMPORARY 3 NOOFFSETS SCHEMA v NUMERIC").await;
+    assert_eq!(created, ClientReply::value("+OK"));
+    for key in ["doc:1", "doc:2", "other"] {
+        add(&cluster, 2, key).await;
+    }
+
+    // Searches keep it, and so do writes of its documents.
+    for _ in 0..3 {
+        cluster.sleep_ms(2000).await;
+        assert_eq!(found(&cluster, 4).await, ["doc:1", "doc:2"]);
+    }
+    for value in 2..5 {
+        cluster.sleep_ms(2000).await;
+        assert_eq!(cluster.call(3, &format!("HSET doc:1 v {value}")).await, ClientReply::value(":0"));
+    }
+
+    // A node that is cut off may have served a search.
+    cluster.isolate(4);
+    cluster.sleep_ms(10_000).await;
+    assert_eq!(exist().await, ClientReply::value(":3"));
+
+    cluster.network.heal_all();
+    cluster.sleep_ms(10_000).await;
+    assert_eq!(exist().await, ClientReply::value(":1"));
+    assert_eq!(cluster.connect(4).last_reply(&["FT._LIST"]).await, "*0");
+}

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The [`RedisVersion::number`] in force. It belongs to the process, since the Lua engine knows no node.
-static REPORTED: AtomicU32 = AtomicU32::new(RedisVersion::V7_2.number());
+static REPORTED: AtomicU32 = AtomicU32::new(RedisVersion::V8_8.number());
 
 /// A release of Redis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +19,9 @@ pub struct RedisVersion {
 }
 
 impl RedisVersion {
+    /// The default: the release whose replies ringkv gives.
+    const V8_8: Self = Self { major: 8, minor: 8, patch: 0 };
+
     /// What `7.2` stands for: the number that Valkey reports.
     const V7_2: Self = Self { major: 7, minor: 2, patch: 4 };
 
@@ -57,7 +60,7 @@ impl RedisVersion {
 
 impl Default for RedisVersion {
     fn default() -> Self {
-        Self::V7_2
+        Self::V8_8
     }
 }
 

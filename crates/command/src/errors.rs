@@ -1,6 +1,6 @@
 //! The errors of client commands, and their texts.
 //!
-//! Client libraries distinguish errors by their text, so these are the exact texts of Redis 7; only errors that Redis
+//! Client libraries distinguish errors by their text, so these are the exact texts of Redis 8.8; only errors that Redis
 //! does not have are in our own words. `Display` is the one place that has the texts; it yields what follows the `-` of
 //! a RESP error. These errors are mistakes of the client, and no state has changed when one is reported. The exception
 //! is a RENAME in several steps, which may have deleted what its destination held.
@@ -37,15 +37,18 @@ pub(super) const SCRIPT_ENDED: &str = "ERR the script was ended";
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CommandError {
     /// No command has this name.
-    #[error("ERR unknown command '{name}'{reason}, with args beginning with: {arguments}")]
+    #[error("ERR unknown command '{name}'{reason}{arguments}")]
     UnknownCommand {
         /// The name as the client wrote it.
         name: String,
         /// Why ringkv does not have it, if Redis does.
         reason: Reason,
-        /// Its first arguments, each in quotes and followed by a space.
+        /// The end of the text, which quotes its first arguments if it has any.
         arguments: String,
     },
+    /// What a node of the previous release could not carry out or store.
+    #[error("ERR {0} needs release 0.7 at all nodes; upgrade the others first")]
+    NeedsUpgrade(&'static str),
     /// The command has no such subcommand.
     #[error("ERR unknown subcommand '{name}'{reason}. Try {container} HELP.")]
     UnknownSubcommand {
@@ -401,7 +404,11 @@ impl CommandError {
     /// No command is called `name`, which came with these arguments.
     #[must_use]
     pub fn unknown_command<'a>(name: &[u8], arguments: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        Self::UnknownCommand { name: sanitize(name), reason: Reason::of(name), arguments: quote_arguments(arguments) }
+        let mut arguments = quote_arguments(arguments);
+        if !arguments.is_empty() {
+            arguments.insert_str(0, ", with args beginning with: ");
+        }
+        Self::UnknownCommand { name: sanitize(name), reason: Reason::of(name), arguments }
     }
 
     /// `container` has no subcommand `name`.

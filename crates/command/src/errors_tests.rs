@@ -13,9 +13,9 @@ fn unknown(name: &str, arguments: &[&str]) -> String {
 
 #[test]
 fn an_unknown_command_is_named_with_its_arguments() {
-    assert_eq!(unknown("foo", &[]), "ERR unknown command 'foo', with args beginning with: ");
+    assert_eq!(unknown("foo", &[]), "ERR unknown command 'foo'");
     assert_eq!(unknown("FOO", &["a", ""]), "ERR unknown command 'FOO', with args beginning with: 'a' '' ");
-    assert_eq!(unknown("", &[]), "ERR unknown command '', with args beginning with: ");
+    assert_eq!(unknown("", &[]), "ERR unknown command ''");
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn long_names_and_arguments_are_cut_where_redis_cuts_them() {
 fn line_ends_and_nuls_cannot_break_the_reply() {
     let expected = "ERR unknown command 'f  oo', with args beginning with: 'a  b' 'c' ";
     assert_eq!(unknown("f\r\noo", &["a\r\nb", "c\0d"]), expected);
-    assert_eq!(unknown("foo\0bar", &[]), "ERR unknown command 'foo', with args beginning with: ");
+    assert_eq!(unknown("foo\0bar", &[]), "ERR unknown command 'foo'");
     let raw = CommandError::unknown_command(b"\xff\r", [b"\xfe\n".as_slice()]).to_string();
     assert!(!raw.contains(['\r', '\n']));
 }

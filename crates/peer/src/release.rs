@@ -30,6 +30,10 @@
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).
+//! * It has neither INCREX nor XNACK, and cannot wake XREADGROUP with CLAIM, so these are refused
+//!   (`command/request/admission.rs`, `command/services/blocking/mod.rs`).
+//! * It cannot read the definition of an index with TEMPORARY, NOOFFSETS or the like, so none is created
+//!   (`command/services/search/commands.rs`).
 //! * Its search indexes neither tell nor are told which writes belong to transactions
 //!   (`command/services/search/logs.rs`).
 //! * It knows neither `RREMOVAL PUBLISHED` and `EXPIRE` nor [`Witness::Unnoticed`](crate::Witness::Unnoticed), so no

@@ -1,5 +1,7 @@
 //! The definition of an index: which keys it has, and which of their fields. It is parsed from the words of FT.CREATE.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ringkv_base::value::Kind;
 use ringkv_base::value::json::{Budget, Path};
@@ -16,11 +18,10 @@ const BYTES_MAX: usize = 64 << 10;
 /// The largest weight of a field or of a part of a query.
 pub(super) const WEIGHT_MAX: f64 = 1e9;
 
-#[rustfmt::skip]
-const LEFT_OUT: &[&str] = &[
-    "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "MAXTEXTFIELDS", "TEMPORARY", "NOOFFSETS", "NOHL", "NOFIELDS",
-    "NOFREQS", "SKIPINITIALSCAN", "INDEXALL",
-];
+const LEFT_OUT: &[&str] = &["LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "SKIPINITIALSCAN", "INDEXALL"];
+
+/// Options that choose how much memory Redis spends on an index. They change nothing here.
+const WITHOUT_EFFECT: &[&str] = &["MAXTEXTFIELDS", "NOFIELDS", "NOFREQS", "NOHL", "NOOFFSETS"];
 
 /// The definition of an index.
 #[derive(Debug)]
@@ -41,6 +42,10 @@ pub struct Definition {
     pub score: f64,
     /// The words that are left out of texts and queries.
     pub stop_words: StopWords,
+    /// TEMPORARY: the index and its documents are dropped once it has not been used for so long.
+    pub idle_max: Option<Duration>,
+    /// The names of its options that have no effect. FT.INFO shows them.
+    pub inert_options: Vec<&'static str>,
     /// The schema, in the order of its declaration. It has at least one field.
     pub fields: Vec<Field>,
 }
@@ -118,6 +123,8 @@ impl Definition {
             language: Language::default(),
             score: 1.0,
             stop_words: StopWords::default(),
+            idle_max: None,
+            inert_options: Vec::new(),
             fields: Vec::new(),
         };
         while !arguments.take("SCHEMA") {
@@ -174,7 +181,13 @@ impl Definition {
             "LANGUAGE" => self.language = Language::parse(arguments.value("LANGUAGE")?)?,
             "SCORE" => self.score = arguments.amount("SCORE", 1.0)?,
             "STOPWORDS" => self.stop_words = StopWords::of(arguments.list("STOPWORDS")?.0.iter().map(|word| &word[..])),
-            _ => return unknown(word, LEFT_OUT),
+            "TEMPORARY" => {
+                self.idle_max = Some(Duration::from_secs(arguments.count("TEMPORARY", 1..=usize::MAX >> 1)? as u64));
+            }
+            option => match WITHOUT_EFFECT.iter().find(|name| **name == option) {
+                Some(name) => self.inert_options.push(name),
+                None => return unknown(word, LEFT_OUT),
+            },
         }
         if self.prefixes.len() > PREFIXES_MAX {
             return invalid(format_args!("An index may have {PREFIXES_MAX} prefixes"));

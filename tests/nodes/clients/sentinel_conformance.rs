@@ -40,7 +40,7 @@ const REQUESTS: &str = "PING | ping a | PING a b | ROLE | ROLE a | HELLO | HELLO
     SENTINEL | SENTINEL x | SENTINEL MASTER | SENTINEL MASTERS x | SENTINEL MYID x | SENTINEL FAILOVER | SENTINEL SLAVES
     CLIENT | CLIENT x | CLIENT GETNAME | CLIENT SETNAME a | CLIENT GETNAME | CLIENT SETNAME 'a b' | CLIENT SETNAME
     CLIENT TRACKING ON OPTIN | CLIENT TRACKING OFF | CLIENT TRACKING x | CLIENT TRACKING | CLIENT NO-EVICT ON
-    GET a | SET a b | SELECT 0 | ECHO a | MULTI
+    GET a | SET a b | SELECT 0 | ECHO a | MULTI a
     UNSUBSCRIBE | PUNSUBSCRIBE a | SUBSCRIBE | SUBSCRIBE a b a | PSUBSCRIBE x* | PING | PING a | ROLE | SENTINEL MYID
     SUBSCRIBE a | PSUBSCRIBE b | UNSUBSCRIBE | PUNSUBSCRIBE | ROLE";
 
@@ -55,10 +55,10 @@ impl Side {
     /// The lines of the replies to `requests`, with placeholders for what may differ.
     fn replies(&self, requests: &[&str]) -> Vec<String> {
         // An unknown command is answered in any state, so its name marks the end.
-        const END: &str = "-ERR unknown command 'END', with args beginning with: \r\n";
+        const END: &str = "-ERR unknown command 'END', with args beginning with: 'x' \r\n";
         let mut stream = TcpStream::connect(("127.0.0.1", self.sentinel)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        write!(stream, "{}\r\nEND\r\n", requests.join("\r\n")).unwrap();
+        write!(stream, "{}\r\nEND x\r\n", requests.join("\r\n")).unwrap();
         let (mut text, mut piece) = (String::new(), [0; 4096]);
         while !text.ends_with(END) {
             let count = stream.read(&mut piece).unwrap();

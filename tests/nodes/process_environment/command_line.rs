@@ -360,5 +360,5 @@ fn a_new_node_does_not_start_without_the_data_that_redis_would_load() {
 fn under_the_name_of_redis_its_version_comes_first() {
     let output = ringkv_command(None).arg0("/usr/local/bin/redis-server").arg("--version").output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success() && text.starts_with("Redis server v=7.2.4 ringkv "), "{text}");
+    assert!(output.status.success() && text.starts_with("Redis server v=8.8.0 ringkv "), "{text}");
 }

@@ -121,7 +121,7 @@ fn errors_have_the_text_of_redis_and_the_connection_stays_open() {
     let mut client = cluster.node(0).client();
     for (words, error) in [
         (&["FOO", "a", "b"][..], "ERR unknown command 'FOO', with args beginning with: 'a' 'b' "),
-        (&[""], "ERR unknown command '', with args beginning with: "),
+        (&[""], "ERR unknown command ''"),
         (&["GET"], "ERR wrong number of arguments for 'get' command"),
         (&["GET", "a", "b"], "ERR wrong number of arguments for 'get' command"),
         (&["MSET", "a"], "ERR wrong number of arguments for 'mset' command"),

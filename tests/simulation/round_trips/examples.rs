@@ -25,7 +25,7 @@ pub(super) const LIBRARY: &str = "#!lua name=examples\nredis.register_function{f
 const PIPELINES: &str = "
     APPEND $v a, BITCOUNT $v, BITFIELD $v INCRBY u4 0 1, BITFIELD_RO $v GET u4 0, BITOP OR $d $v $v2, BITPOS $v 1, DECR $v,
     DECRBY $v 2, DELEX $v IFEQ 7, DELIFEQ $v 7, DIGEST $v, GET $v, GET $d, GETBIT $v 1, GETDEL $v, GETEX $v EX 99,
-    GETRANGE $v 0 1, GETSET $v a, INCR $v, INCRBY $v 2, INCRBYFLOAT $v 0.5, LCS $v $v2, MGET $v $v2, MSET $d 1 $d2 2,
+    GETRANGE $v 0 1, GETSET $v a, INCR $v, INCRBY $v 2, INCRBYFLOAT $v 0.5, INCREX $v, LCS $v $v2, MGET $v $v2, MSET $d 1 $d2 2,
     MSETEX 2 $d 1 $d2 2 EX 99, MSETNX $d 1 $d2 2, PSETEX $d 99000 a, SET $d a, SET $d a NX, SETBIT $v 1 1, SETEX $d 99 a,
     SETNX $d a, SETRANGE $v 1 a, STRLEN $v, SUBSTR $v 0 1,
 
@@ -63,7 +63,7 @@ const PIPELINES: &str = "
     XDEL $x 1-1, XDELEX $x IDS 1 1-1, XGROUP CREATE $x other 0, XGROUP CREATECONSUMER $x group me,
     XGROUP DELCONSUMER $x group me, XGROUP DESTROY $x group, XGROUP SETID $x group 1-1, XINFO CONSUMERS $x group,
     XINFO GROUPS $x, XINFO STREAM $x, XLEN $x, XPENDING $x group, XRANGE $x - +, XREAD STREAMS $x 0,
-    XREADGROUP GROUP group me STREAMS $x >,
+    XREADGROUP GROUP group me STREAMS $x >, XNACK $x group FAIL IDS 1 1-1,
     XREVRANGE $x + -, XSETID $x 2-2, XTRIM $x MAXLEN 0,
 
     FT.AGGREGATE examples * GROUPBY 0 REDUCE COUNT 0, FT.SEARCH examples word, FT.SEARCH examples * LIMIT 300 10,

@@ -33,7 +33,7 @@ pub use fast_path::CompleteArray;
 pub use reply_decoder::{ReplyDecoder, ReplyFrame};
 pub use request_decoder::RequestDecoder;
 pub use requests::{Request, Requests};
-pub use split::{ErrorCode, ReplyValue, count_of, is_error, split_array, strings_of};
+pub use split::{ReplyValue, count_of, is_error, split_array, strings_of};
 
 /// The version of RESP that a connection speaks. It starts with version 2; `HELLO 3` changes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

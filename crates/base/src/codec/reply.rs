@@ -157,7 +157,11 @@ pub fn boolean(out: &mut Vec<u8>, protocol: Protocol, value: bool) {
 
 /// A double in the shortest form that reads back as the same; a bulk string in RESP2.
 pub fn double(out: &mut Vec<u8>, protocol: Protocol, number: f64) {
-    let text = double_text(number);
+    double_as_text(out, protocol, &double_text(number));
+}
+
+/// The same for a number that is given by its digits.
+pub fn double_as_text(out: &mut Vec<u8>, protocol: Protocol, text: &str) {
     match protocol {
         Protocol::Resp2 => bulk(out, text.as_bytes()),
         Protocol::Resp3 => line(out, b',', text.as_bytes()),

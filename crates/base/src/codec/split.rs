@@ -18,18 +18,7 @@ pub enum ReplyValue<'a> {
     /// An array or a map, with its elements as RESP.
     Aggregate(&'a [u8]),
     /// An error.
-    Error(ErrorCode),
-}
-
-/// The first word of an error, as far as a node acts on it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ErrorCode {
-    /// The key has a value of another type.
-    WrongType,
-    /// The stream or its consumer group does not exist.
-    NoGroup,
-    /// Any other.
-    Other,
+    Error,
 }
 
 impl<'a> ReplyValue<'a> {
@@ -43,11 +32,7 @@ impl<'a> ReplyValue<'a> {
             (b':', _) => str::from_utf8(line).ok()?.parse().ok().map(Self::Integer),
             (b'$', _) => rest.get(..count?).map(Self::Bulk),
             (b'*' | b'%', _) => count.map(|_| Self::Aggregate(rest)),
-            (b'-', _) => Some(Self::Error(match line.split(|&byte| byte == b' ').next()? {
-                b"WRONGTYPE" => ErrorCode::WrongType,
-                b"NOGROUP" => ErrorCode::NoGroup,
-                _ => ErrorCode::Other,
-            })),
+            (b'-', _) => Some(Self::Error),
             _ => None,
         }
     }
@@ -136,9 +121,7 @@ mod tests {
             (":-1\r\n", Some(ReplyValue::Integer(-1))),
             ("$3\r\n-\r\n\r\n", Some(ReplyValue::Bulk(b"-\r\n"))),
             ("%1\r\n+a\r\n:1\r\n", Some(ReplyValue::Aggregate(b"+a\r\n:1\r\n"))),
-            ("-NOGROUP no\r\n", Some(ReplyValue::Error(ErrorCode::NoGroup))),
-            ("-WRONGTYPE\r\n", Some(ReplyValue::Error(ErrorCode::WrongType))),
-            ("-ERR NOGROUP\r\n", Some(ReplyValue::Error(ErrorCode::Other))),
+            ("-ERR no\r\n", Some(ReplyValue::Error)),
             ("$5\r\nab", None),
             ("", None),
         ] {

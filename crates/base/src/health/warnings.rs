@@ -71,9 +71,7 @@ fn standby_warning(reports: &[&NodeReport]) -> Option<String> {
     let state =
         age.map_or_else(|| "without a whole backup so far".to_owned(), |age| format!("with the state of {age} s ago"));
     let is_standby = reports.iter().any(|report| report.is_standby);
-    is_standby.then(|| {
-        format!("this cluster is a standby, {state}; it serves no keys until `ringkv restore` runs without --follow")
-    })
+    is_standby.then(|| format!("this cluster is a standby, {state}; it serves no keys until `ringkv takeover` runs"))
 }
 
 /// What is wrong with a clock, and what to do. No request is refused for it.

@@ -60,9 +60,6 @@ pub enum Unsupported {
     /// What a stream remembers of XADD with IDMP.
     #[error("a stream's idempotency records")]
     IdempotencyRecords,
-    /// Pending entries of a stream that have no consumer.
-    #[error("pending entries that XNACK has released")]
-    ReleasedEntries,
     /// A script that `KeyDB` runs periodically.
     #[error("a cron job of KeyDB")]
     CronJob,

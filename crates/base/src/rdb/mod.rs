@@ -35,7 +35,7 @@ pub use error::{RdbError, Unsupported};
 pub use format::{FIELD_EXPIRY_MAX, RdbVersion};
 pub use index::IndexDefinition;
 pub use parts::{EarlierParts, FIRST_PART_BYTES};
-pub use payload::{Payload, PayloadEncoder, dump, dump_as, dump_libraries, libraries_in};
+pub use payload::{Payload, PayloadEncoder, dump, dump_as, dump_for_client, dump_libraries, libraries_in};
 pub use reader::{Entry, Item, Reader};
 pub use stored_payload::StoredPayload;
 pub use stream_format::StreamFormat;

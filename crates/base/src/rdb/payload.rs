@@ -21,6 +21,12 @@ pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
     dump_as(value, encode::oldest_version(value), StreamFormat::Old)
 }
 
+/// The reply to DUMP. Its streams have the format of Redis 8.8, whereas those in files and backups have the old one.
+#[must_use]
+pub fn dump_for_client(value: ValueRef<'_>) -> Vec<u8> {
+    dump_as(value, encode::oldest_version(value), StreamFormat::New)
+}
+
 /// The payload of as much of a value as `version` holds.
 #[must_use]
 pub fn dump_as(value: ValueRef<'_>, version: RdbVersion, streams: StreamFormat) -> Vec<u8> {
@@ -45,10 +51,10 @@ pub struct PayloadEncoder {
 impl PayloadEncoder {
     /// Begins to encode a value. This takes a pass over it, which finds the length of the payload.
     #[must_use]
-    pub fn new(value: Value) -> Self {
+    pub fn new(value: Value, streams: StreamFormat) -> Self {
         let version = encode::oldest_version(value.as_ref());
         let mut head = vec![encode::record_type(value.as_ref(), version)];
-        let body = ValueEncoder::begin(&mut head, value.as_ref(), version, StreamFormat::Old);
+        let body = ValueEncoder::begin(&mut head, value.as_ref(), version, streams);
         let mut len = head.len() + FOOTER_BYTES;
         let mut trial = body.clone();
         let mut piece = Vec::new();

@@ -38,8 +38,6 @@ pub(super) fn cluster(plan: &Plan, founding: &Founding<'_>) -> String {
 
 [cluster]
 secret = "{secret}"
-# Client-side caches need this version.
-redis_version = "7.4"
 # A full node refuses writes. For a cache, write "allkeys-lru".
 maxmemory_policy = "noeviction"
 

@@ -34,7 +34,8 @@ const POSITION_BYTES_MAX: usize = 16 << 10;
 /// A step waits for the nodes for this fraction of a lease. A request has two steps at most.
 const STEP_DIVISOR: u32 = 3;
 
-const LOCKED: &str = "LOADING this cluster is a standby or is being restored; `ringkv restore` makes it serve";
+const LOCKED: &str =
+    "LOADING this cluster is a standby or is being restored; `ringkv takeover` or `restore` makes it serve";
 const IMPORTING: &str = "LOADING an import is filling this cluster; if it has failed, repeat it, or send \
     CAPTURE REPORT RESTORED to go on without the missing keys";
 const REPLACED: &str = "ERR another restore has taken over this cluster";

@@ -26,7 +26,7 @@ pub use group::{Group, Module};
 pub use id::CommandId;
 pub use keys::{KeySearch, KeySpec};
 
-pub(crate) use blocking::{Awaited, Blocking, FromArguments, PutBack};
+pub(crate) use blocking::{Awaited, Blocking, Claimable, FromArguments, PutBack};
 pub(crate) use events::{EventList, Events};
 pub(crate) use keys::Access;
 pub(crate) use ringkv_base::pubsub::KeyEvent;

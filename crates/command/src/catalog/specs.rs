@@ -27,13 +27,13 @@ const COMMAND: &[CommandSpec] = &[
         .documented(Group::Server, "7.0.0", "O(N), N being the number of names")
         .tips(UNORDERED)
         .arguments(COMMAND_NAMES),
-    subcommand(CommandId::CommandGetKeys, "command|getkeys", -4, "Returns the keys of a complete command.")
+    subcommand(CommandId::CommandGetKeys, "command|getkeys", -3, "Returns the keys of a complete command.")
         .documented(Group::Server, "2.8.13", "O(N), N being the number of arguments")
         .arguments(COMPLETE_COMMAND),
     subcommand(
         CommandId::CommandGetKeysAndFlags,
         "command|getkeysandflags",
-        -4,
+        -3,
         "Returns the keys of a complete command, and how it uses each.",
     )
     .documented(Group::Server, "7.0.0", "O(N), N being the number of arguments")

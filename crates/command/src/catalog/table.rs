@@ -77,9 +77,10 @@ impl ShortName {
 }
 
 /// A power of two, at least twice the number of short names, so that collisions are rare.
-const SHORT_BUCKETS: usize = 512;
+const SHORT_BUCKETS: usize = 1024;
 
 impl ShortNames {
+    #[expect(clippy::large_stack_arrays, reason = "it is built once, and a box would cost each lookup a load")]
     fn new(specs: impl Iterator<Item = &'static CommandSpec>) -> Self {
         let mut buckets = [None; SHORT_BUCKETS];
         let short = specs.filter(|spec| spec.name.bytes().all(|byte| byte.is_ascii_lowercase()));

@@ -44,12 +44,8 @@ const FAMILIES: &[Family] = &[
         commands: &["bf.", "cf.", "cms.", "tdigest.", "topk."],
     },
     Family {
-        reason: "has neither idempotent producers nor XNACK; XCLAIM hands an entry to another consumer",
-        commands: &["xcfgset", "xidmprecord", "xnack"],
-    },
-    Family {
-        reason: "has no INCREX; use INCRBY and EXPIRE in a transaction or a script",
-        commands: &["increx"],
+        reason: "has no idempotent producers; give each entry an ID of its own",
+        commands: &["xcfgset", "xidmprecord"],
     },
     Family {
         reason: "scans the whole cluster with SCAN, at any node",

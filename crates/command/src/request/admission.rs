@@ -5,6 +5,7 @@
 use ringkv_base::codec::reply;
 use ringkv_base::memory::working::SMALL_BYTES;
 use ringkv_cluster::node::history::KEPT_OUT;
+use ringkv_peer::Release;
 
 use super::context::Context;
 use crate::admin::acl;
@@ -16,6 +17,7 @@ use crate::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::data::key::databases;
 use crate::data::key::qualify::parse_database;
 use crate::errors::CommandError;
+use crate::server::Server;
 use crate::services::pubsub;
 use crate::services::transaction::is_in_update;
 
@@ -63,6 +65,7 @@ impl Context<'_> {
         if spec.flags.contains(Flags::NO_MULTI) || spec.id == Id::ClientReply {
             return Err(CommandError::NotInTransaction);
         }
+        check_release(self.server, spec)?;
         let selected = |word| parse_database(word).and_then(|database| databases::admit(self.server, database)).ok();
         transaction.push(spec, self.request, selected)?;
         // A step of the update is counted and shown to monitors now, and any other command when EXEC serves it.
@@ -90,4 +93,12 @@ impl Context<'_> {
             self.batch.timer.pressure.outruns_eviction |= memory.is_eviction_behind();
         }
     }
+}
+
+/// Refuses a command that a node of 0.6.0 lacks while such a node is left, since any node may have to carry it out.
+pub(super) fn check_release(server: &Server, spec: &CommandSpec) -> Result<(), CommandError> {
+    if spec.id.is_new() && !server.replica.all_have(Release::V0_7) {
+        return Err(CommandError::NeedsUpgrade(spec.name));
+    }
+    Ok(())
 }

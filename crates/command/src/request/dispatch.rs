@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::cold_admission;
 use crate::services::tags::holding;
 
-use super::admission::Disposition;
+use super::admission::{Disposition, check_release};
 use super::batch::RequestBatch;
 use super::context::{Context, Flow};
 use super::internal::peer_commands;
@@ -415,6 +415,9 @@ impl Context<'_> {
             Id::ObjectFreq => objects::frequency(self, spec),
             Id::Move => databases::serve_move(self, spec),
             Id::Restore => upload::serve_restore(self, spec),
+            id if id.is_new() => {
+                check_release(self.server, spec).and_then(|()| self.update(spec).expect("it has a handler"))
+            }
             _ if let Some(blocking) = spec.blocking => self.block(spec, blocking),
             _ if let Some(parse) = spec.read => self.read_one(spec, parse),
             _ if spec.counts_lookup => self.read_and_write(spec),

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
-use ringkv_base::rdb::PayloadEncoder;
+use ringkv_base::rdb::{PayloadEncoder, StreamFormat};
 use ringkv_base::value::pieces::{Cursor, Piece, SHORT_BYTES};
 use ringkv_base::value::{StringRef, Value, ValueRef};
 use ringkv_cluster::handler::{HeldValue, StreamedReply, UpdateContext};
@@ -110,7 +110,7 @@ pub(crate) fn payload(context: &mut UpdateContext<'_>) -> bool {
         return false;
     }
     let values = vec![held(context, 0, value.clone())];
-    let mut encoder = PayloadEncoder::new(value);
+    let mut encoder = PayloadEncoder::new(value, StreamFormat::New);
     let charge = context.memory.map(|memory| memory.charge_buffer(encoder.memory_len()));
     reply::bulk_header(context.out, encoder.payload_len());
     stream(context, values, encoder.payload_len(), move |_, out, end| {

@@ -39,7 +39,7 @@ fn what_is_left_out_is_refused_by_name() {
     assert!(error_of("(red)=>{$phonetic: true}", "").contains("does not offer the attribute `phonetic`"));
     assert!(error_of("w'r?d'", "").contains("does not offer wildcards"));
     for (definition, name) in [
-        ("TEMPORARY 1 SCHEMA t TEXT", "TEMPORARY"),
+        ("SKIPINITIALSCAN SCHEMA t TEXT", "SKIPINITIALSCAN"),
         ("LANGUAGE_FIELD x SCHEMA t TEXT", "LANGUAGE_FIELD"),
         ("SCHEMA t TEXT PHONETIC dm:en", "PHONETIC"),
         ("SCHEMA t GEOSHAPE", "GEOSHAPE"),

@@ -12,7 +12,7 @@ use bytes::BufMut;
 use super::format::value_type::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use super::input::Input;
 use super::parts::Parts;
-use super::{Decoded, RdbError, Unsupported, output, skip};
+use super::{Decoded, RdbError, output, skip};
 use crate::time::UnixMs;
 use crate::value::Stream;
 use crate::value::stream::{ConsumerTimes, Group, Metadata, Pending, Progress, StreamId};
@@ -51,7 +51,6 @@ pub(super) fn decode(input: &mut Input<'_>, value_type: u8, parts: &mut Parts<'_
         return Err(RdbError::Invalid("counters of a stream"));
     }
     stream.set_metadata(metadata);
-    let mut unsupported = Vec::new();
     for _ in 0..input.length()? {
         let (name, last_delivered) = (input.string()?, read_id(input)?);
         let entries_read = if value_type >= STREAM_2 {
@@ -66,12 +65,10 @@ pub(super) fn decode(input: &mut Input<'_>, value_type: u8, parts: &mut Parts<'_
             &name,
             Progress { last_delivered, entries_read: (entries_read != UNKNOWN).then_some(entries_read) },
         );
-        unsupported.extend(decode_consumers(input, value_type, &mut stream, group)?);
+        decode_consumers(input, value_type, &mut stream, group)?;
     }
-    if value_type >= STREAM_4 {
-        unsupported.extend(skip::idempotency_records(input)?);
-    }
-    Ok(Decoded { value: stream.into_value(), unsupported })
+    let unsupported = if value_type >= STREAM_4 { skip::idempotency_records(input)? } else { None };
+    Ok(Decoded { value: stream.into_value(), unsupported: unsupported.into_iter().collect() })
 }
 
 fn decode_consumers(
@@ -79,7 +76,7 @@ fn decode_consumers(
     value_type: u8,
     stream: &mut Stream<'_>,
     group: Group,
-) -> Result<Option<Unsupported>, RdbError> {
+) -> Result<(), RdbError> {
     let mut unowned = BTreeMap::new();
     for _ in 0..input.length()? {
         if unowned.insert(input.array()?, (UnixMs(input.time()?), input.length()?)).is_some() {
@@ -102,9 +99,10 @@ fn decode_consumers(
     }
     let released = if value_type >= STREAM_5 { input.length()? } else { 0 };
     for _ in 0..released {
-        unowned.remove(&input.array::<16>()?).ok_or(INVALID_GROUP)?;
+        let (id, (_, deliveries)) = unowned.remove_entry(&input.array::<16>()?).ok_or(INVALID_GROUP)?;
+        stream.release(group, StreamId::from_bytes(id), deliveries);
     }
-    if unowned.is_empty() { Ok((released > 0).then_some(Unsupported::ReleasedEntries)) } else { Err(INVALID_GROUP) }
+    if unowned.is_empty() { Ok(()) } else { Err(INVALID_GROUP) }
 }
 
 /// Whether a counter of the stream or of a group differs from what a reader of the first record type assumes.

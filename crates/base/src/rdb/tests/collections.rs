@@ -17,7 +17,7 @@ const OBJECTS: &[(&[u8], u16, &str, Option<Unsupported>)] = &[
     // Dumped by Redis 7.0.15, Redis 8.8.0 and Valkey 9.1.0.
     (b"\x12\x01\x02\x0a\x0a\0\0\0\x01\0\x81a\x02\xff", 10, "a", None),
     (b"\x10\x11\x11\0\0\0\x04\0\x81a\x02\x01\x01\x81b\x02\x02\x01\xff", 10, "a=1 b=2", None),
-    (STREAM_5, 14, "1-1 a=1 2-0 b=2", Some(Unsupported::ReleasedEntries)),
+    (STREAM_5, 14, "1-1 a=1 2-0 b=2", None),
     (b"\x18\xff\x9frN\x18\t\0\0\x01\x01\x01a\xc0\x01", 14, "a=1@9999999999999", None),
     (
         b"\x19\xff\x9frN\x18\t\0\0\x1d\x1d\0\0\0\x06\0\x81a\x02\x01\x01\xf4\xff\x9frN\x18\t\0\0\t\x81b\x02\x02\x01\0\x01\xff",
@@ -42,6 +42,17 @@ fn each_encoding_is_read_and_survives_our_own_dump() {
         assert_eq!((text(&decoded).as_str(), &decoded.unsupported[..]), (*elements, unsupported.as_slice()));
         assert_eq!(restore(&dump(decoded.value.as_ref().unwrap().as_ref())).unwrap().value, decoded.value);
     }
+}
+
+#[test]
+fn an_entry_that_xnack_has_released_stays_claimable() {
+    let value = restore(&versioned(STREAM_5, 14)).unwrap().value.unwrap();
+    let stream = crate::value::Stream::open(Some(value.as_ref())).unwrap();
+    let (group, _) = stream.group(b"g").unwrap();
+    let claimable: Vec<_> = stream.claimable(group, u64::MAX, crate::time::UnixMs(0)).collect();
+    assert_eq!(claimable.iter().map(|pending| pending.id).collect::<Vec<_>>(), [StreamId::new(1, 1)]);
+    assert_eq!(stream.delivery(&claimable[0]), None);
+    assert_eq!(stream.visible_consumer_count(group), 1);
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn the_pieces_of_a_payload_are_short_and_add_up_to_it() {
         let whole = dump(value.as_ref());
         assert!(restore(&whole).unwrap().value.as_ref() == Some(&value), "{kind:?}");
         for size in [1000, PIECE_BYTES] {
-            let mut encoder = PayloadEncoder::new(value.clone());
+            let mut encoder = PayloadEncoder::new(value.clone(), StreamFormat::Old);
             assert_eq!(encoder.payload_len(), whole.len(), "{kind:?}");
             let mut all = Vec::new();
             let mut is_complete = false;

@@ -94,6 +94,12 @@ impl Stream<'_> {
         self.tree(DIRECTORY).get(&encode(&[CONSUMER_NAME, consumer.number])).unwrap_or_default()
     }
 
+    /// The times of the group's consumer with this name.
+    pub(super) fn consumer_times(&self, group: Group, name: &[u8]) -> Option<ConsumerTimes> {
+        let [_, times] = numbers(self.tree(DIRECTORY).get(&name_key(&[CONSUMER, group.0], name))?);
+        Some(ConsumerTimes::decode(times))
+    }
+
     /// Sets the times of a consumer, and creates the consumer if the group has none of this name.
     pub fn put_consumer(&mut self, group: Group, name: &[u8], times: ConsumerTimes) -> Consumer {
         let consumer = self.consumer(group, name).unwrap_or_else(|| {
@@ -107,8 +113,7 @@ impl Stream<'_> {
 
     /// Notes that a consumer is seen, unless it was a moment ago. It is created if the group has none of this name.
     pub fn touch_consumer(&mut self, group: Group, name: &[u8], now: UnixMs) {
-        let record = self.tree(DIRECTORY).get(&name_key(&[CONSUMER, group.0], name));
-        let known = record.map(numbers).map(|[_, times]| ConsumerTimes::decode(times));
+        let known = self.consumer_times(group, name);
         if known.is_none_or(|times| now.0.saturating_sub(times.seen_at.0) >= SEEN_INTERVAL_MS) {
             self.put_consumer(
                 group,

@@ -3,7 +3,7 @@
 //!
 //! A number has 64 bits and is big-endian, so that keys sort by their numbers. An ID is two numbers, a time is
 //! milliseconds since 1970, and a name is the rest of its key or value. Groups and consumers get numbers from one
-//! counter, so that pending entries do not repeat their names.
+//! counter, so that pending entries do not repeat their names. One name of a consumer is reserved (`pending.rs`).
 //!
 //! | tree | key | value |
 //! |---|---|---|

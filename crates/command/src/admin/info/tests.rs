@@ -47,7 +47,7 @@ fn the_default_sections_have_what_tools_look_for() {
     let mut bench = TestBench::three_nodes();
     let text = bench.ask("INFO");
     for (field, expected) in [
-        ("redis_version", "7.2.4"),
+        ("redis_version", "8.8.0"),
         ("redis_mode", "standalone"),
         ("tcp_port", "7001"),
         ("uptime_in_seconds", "90061"),

@@ -6,7 +6,7 @@ use std::io;
 
 use bytes::Bytes;
 use ringkv_base::database::Database;
-use ringkv_base::rdb::{PayloadCopy, PayloadEncoder, Writer};
+use ringkv_base::rdb::{PayloadCopy, PayloadEncoder, StreamFormat, Writer};
 use ringkv_base::ring::{ScanPosition, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::task::spawn_blocking;
@@ -91,7 +91,7 @@ impl OwnCopy {
 fn prepare(records: &[StoredRecord], now: UnixMs) -> Vec<(PayloadCopy, PayloadEncoder)> {
     records.iter().filter_map(StoredRecord::unloaded).for_each(Stub::announce_load);
     let begin = |record: &StoredRecord| {
-        let encoder = PayloadEncoder::new(record.to_value_once()?.without_expired_fields(now)?);
+        let encoder = PayloadEncoder::new(record.to_value_once()?.without_expired_fields(now)?, StreamFormat::Old);
         Some((PayloadCopy::new(record.key(), record.expires_at(), encoder.payload_len()), encoder))
     };
     records.iter().filter_map(begin).collect()

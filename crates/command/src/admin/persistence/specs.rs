@@ -30,6 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     .tips(NONDETERMINISTIC),
     CommandSpec::new(CommandId::WaitAof, "waitaof", 4, "Waits until disks hold what this connection has written.")
         .documented(Group::Generic, "7.2.0", "O(N), N being the number of slots written to")
+        .flags(Flags::BLOCKING)
         .also_in(Categories::CONNECTION)
         .arguments(&[Argument::integer("numlocal"), Argument::integer("numreplicas"), Argument::integer("timeout")]),
     CommandSpec::new(CommandId::ReplConf, "replconf", -1, "Prepares the connection for SYNC.")

@@ -55,13 +55,10 @@ fn every_write_names_its_events() {
 
 #[test]
 fn the_previous_release_can_carry_out_every_update() {
-    assert_none(
-        "a node of 0.6.0 cannot carry it out; refuse it until `Replica::all_have`, and exempt it here",
-        |spec| {
-            let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
-            has_function(spec) && !spec.is_internal() && !is_known
-        },
-    );
+    assert_none("a node of 0.6.0 cannot carry it out; add it to `CommandId::is_new`", |spec| {
+        let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
+        has_function(spec) && !spec.is_internal() && !is_known && !spec.id.is_new()
+    });
 }
 
 #[test]
@@ -84,7 +81,8 @@ fn only_writes_of_one_key_work_in_place() {
 #[test]
 fn flags_and_keys_agree_with_the_other_properties() {
     assert_none("`.blocking(...)` sets the flag", |spec| {
-        spec.flags.contains(Flags::BLOCKING) != spec.blocking.is_some()
+        let waits_for_replicas = matches!(spec.id, CommandId::Wait | CommandId::WaitAof);
+        spec.flags.contains(Flags::BLOCKING) != (spec.blocking.is_some() || waits_for_replicas)
     });
     assert_none("keys that are made from patterns need `.uses_unnamed_keys()`", |spec| {
         spec.key_specs().any(|keys| keys.search == KeySearch::SortPatterns) && !spec.uses_unnamed_keys

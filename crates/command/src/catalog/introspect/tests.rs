@@ -30,11 +30,13 @@ const LATER: &[&str] = &[
     "hpttl",
     "hsetex",
     "httl",
+    "increx",
     "msetex",
     "script|show",
     "waitaof",
     "xackdel",
     "xdelex",
+    "xnack",
 ];
 
 /// Commands that Redis does not have.
@@ -109,7 +111,10 @@ fn recorded(name: &str) -> Option<Report> {
     let head = if matches!(name, "zrank" | "zrevrank") { head.replacen(" 3 ", " -3 ", 1) } else { head };
     // Since Redis 7.2, scripts may use commands that would block.
     let head = if head.contains("+blocking") { head.replace(" +noscript", "") } else { head };
-    let head = if name == "wait" { head.replace("+noscript", "") } else { head };
+    let head =
+        if name == "wait" { head.replace("+noscript", "+blocking").replace("{+@", "{+@blocking +@") } else { head };
+    // Since Redis 7.2, the command whose keys are asked for needs no argument.
+    let head = if name.starts_with("command|getkeys") { head.replacen(" -4 ", " -3 ", 1) } else { head };
     Some(Report { head, keys: keys.to_owned(), tips: words(tips) })
 }
 

@@ -119,14 +119,14 @@ impl EventList<'_, '_> {
     }
 
     /// Adds an event of the key at `position` if the key had a value.
-    fn remove(&mut self, position: usize, event: KeyEvent) {
+    pub(crate) fn remove(&mut self, position: usize, event: KeyEvent) {
         if self.context.current[position].is_some() {
             self.push(position, event);
         }
     }
 
     /// Whether a key has no value after this change.
-    fn removes(&self, change: &Change) -> bool {
+    pub(crate) fn removes(&self, change: &Change) -> bool {
         *change == Change::Delete || Self::expiry(change).is_some_and(|at| at <= self.context.now)
     }
 

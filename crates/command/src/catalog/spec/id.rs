@@ -11,7 +11,7 @@ pub enum CommandId {
     Expire, PExpire, ExpireAt, PExpireAt, Persist, Touch, Dump, Restore,
     SetNx, SetEx, PSetEx, GetSet, GetDel, GetEx, MSetNx, Append, GetRange, SubStr, SetRange,
     Lcs, MSetEx, Digest, DelEx, DelIfEq,
-    IncrByFloat,
+    IncrByFloat, IncrEx,
     SetBit, GetBit, BitCount, BitPos, BitOp, BitField, BitFieldRo,
     Rename, RenameNx, Copy,
     Object, ObjectEncoding, ObjectFreq, ObjectHelp, ObjectIdleTime, ObjectRefCount, Memory, MemoryHelp, MemoryUsage,
@@ -46,7 +46,7 @@ pub enum CommandId {
     PfAdd, PfCount, PfMerge,
     // Streams.
     XAck, XAdd, XAutoClaim, XClaim, XDel, XLen, XPending, XRange, XRead, XReadGroup, XRevRange, XSetId, XTrim,
-    XAckDel, XDelEx,
+    XAckDel, XDelEx, XNack,
     XGroup, XGroupCreate, XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupHelp, XGroupSetId,
     XInfo, XInfoConsumers, XInfoGroups, XInfoHelp, XInfoStream,
     // The disk.
@@ -93,4 +93,11 @@ pub enum CommandId {
     RBlock, RUsers, RSettings, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,
     RLedger, RLinks, RRelay, RRoom, RTurn,
     RBacklog, RIndexes, RSearch,
+}
+
+impl CommandId {
+    /// Whether it is an update that the previous release lacks.
+    pub(crate) const fn is_new(self) -> bool {
+        matches!(self, Self::IncrEx | Self::XNack)
+    }
 }

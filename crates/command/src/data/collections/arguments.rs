@@ -67,6 +67,16 @@ impl MultiPop {
     }
 }
 
+/// Parses an integer whose sign gives a direction, so that its negation has to be an integer too.
+pub(crate) fn negatable(arg: &[u8]) -> Result<i64, CommandError> {
+    match integer(arg)? {
+        i64::MIN => {
+            Err(CommandError::text(format!("ERR value is out of range, value must between -{0} and {0}", i64::MAX)))
+        }
+        number => Ok(number),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

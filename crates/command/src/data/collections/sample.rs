@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringkv_cluster::handler::UpdateContext;
 
-use super::arguments::{integer, is};
+use super::arguments::{is, negatable};
 use crate::errors::CommandError;
 use crate::request::reserve;
 use crate::request::work::Work;
@@ -19,12 +19,7 @@ pub(crate) struct Sample(i64);
 impl Sample {
     /// Parses a count.
     pub(crate) fn parse(count: &[u8]) -> Result<Self, CommandError> {
-        match integer(count)? {
-            i64::MIN => {
-                Err(CommandError::text(format!("ERR value is out of range, value must between -{0} and {0}", i64::MAX)))
-            }
-            count => Ok(Self(count)),
-        }
+        negatable(count).map(Self)
     }
 
     /// Parses `count [keyword]`, and tells whether the keyword is there.

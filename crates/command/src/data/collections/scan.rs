@@ -49,6 +49,9 @@ impl ScanOptions {
                     rest
                 }
                 [word, ref rest @ ..] if take_flag(word) => rest,
+                [word, ..] if is(word, "NOVALUES") => {
+                    return Err(CommandError::text("ERR NOVALUES option can only be used in HSCAN"));
+                }
                 _ => return Err(CommandError::Syntax),
             };
         }

@@ -242,7 +242,7 @@ impl<'a> ExpiryOption<'a> {
 
 impl ExpiryUnit {
     /// The option with this name, in any case.
-    fn parse(option: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(option: &[u8]) -> Option<Self> {
         let names: [(&[u8], Self); 4] =
             [(b"EX", Self::Ex), (b"PX", Self::Px), (b"EXAT", Self::ExAt), (b"PXAT", Self::PxAt)];
         names.into_iter().find(|(name, _)| option.eq_ignore_ascii_case(name)).map(|(_, unit)| unit)

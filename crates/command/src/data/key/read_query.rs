@@ -155,11 +155,11 @@ pub(crate) fn write_reply(
         (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
         (ReadQuery::Payload(now), _) if value.has_field_expiries() => {
             match value.to_value().without_expired_fields(now) {
-                Some(hash) => reply::bulk(out, &rdb::dump(hash.as_ref())),
+                Some(hash) => reply::bulk(out, &rdb::dump_for_client(hash.as_ref())),
                 None => reply::null(out, protocol),
             }
         }
-        (ReadQuery::Payload(_), _) => reply::bulk(out, &rdb::dump(value)),
+        (ReadQuery::Payload(_), _) => reply::bulk(out, &rdb::dump_for_client(value)),
         (ReadQuery::Encoding, string) => {
             let encoding =
                 value.encoding().unwrap_or_else(|| string.and_then(StringRef::as_block).map_or("raw", encoding));

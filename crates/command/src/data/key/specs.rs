@@ -304,6 +304,7 @@ pub(crate) const KEYSPACE: &[CommandSpec] = &[
         .tips(NONDETERMINISTIC),
     CommandSpec::new(CommandId::Wait, "wait", 3, "Waits until other replicas hold what this connection has written.")
         .documented(Group::Generic, "3.0.0", "O(N), N being the number of slots written to")
+        .flags(Flags::BLOCKING)
         .also_in(Categories::CONNECTION)
         .arguments(&[Argument::integer("numreplicas"), Argument::integer("timeout")]),
 ];

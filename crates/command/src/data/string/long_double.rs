@@ -35,7 +35,9 @@ pub(crate) struct LongDouble {
 }
 
 impl LongDouble {
-    const ZERO: Self = Self { is_negative: false, mantissa: 0, exponent: 0 };
+    pub(crate) const ZERO: Self = Self { is_negative: false, mantissa: 0, exponent: 0 };
+    /// The largest finite number.
+    pub(crate) const MAX: Self = Self { is_negative: false, mantissa: u64::MAX, exponent: BINARY_EXPONENT_MAX - 63 };
     const INFINITE: Self = Self { is_negative: false, mantissa: 1 << 63, exponent: i64::MAX };
 
     /// Parses what C's `strtold` accepts, without spaces around it: decimal and hexadecimal numbers and infinity.
@@ -62,6 +64,23 @@ impl LongDouble {
             return None;
         }
         Some(self.sum(other)).filter(|sum| !sum.is_infinite())
+    }
+
+    pub(crate) const fn negated(self) -> Self {
+        Self { is_negative: !self.is_negative, ..self }
+    }
+
+    /// The order of two numbers, in which both zeros are equal.
+    pub(crate) fn compare(self, other: Self) -> Ordering {
+        let key = |number: Self| {
+            let (exponent, mantissa) = (i128::from(number.exponent), i128::from(number.mantissa));
+            match (number.mantissa, number.is_negative) {
+                (0, _) => (0, 0, 0),
+                (_, false) => (1, exponent, mantissa),
+                (_, true) => (-1, -exponent, -mantissa),
+            }
+        };
+        key(self).cmp(&key(other))
     }
 
     fn sum(self, other: Self) -> Self {

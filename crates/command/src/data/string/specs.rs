@@ -6,7 +6,7 @@ use crate::catalog::spec::{
 };
 use crate::data::key::read_query::{self, ReadQuery};
 
-use super::updates::{bitfield, bits, compare, counters, floats, set, strings};
+use super::updates::{bitfield, bits, bounded, compare, counters, floats, set, strings};
 use super::{lcs, value_query};
 
 const WRITE_DENYOOM_FAST: Flags = WRITE_DENYOOM.union(Flags::FAST);
@@ -34,6 +34,26 @@ pub(crate) const COUNTERS: &[CommandSpec] = &[
         .arguments(&[Argument::key(), Argument::integer("increment")])
         .handler(counters::incr_by)
         .events(Events::Edit('$', "incrby")),
+    counter(CommandId::IncrEx, "increx", -2, "Adds to a key's number within bounds, and may set when it expires.")
+        .documented(Group::String, "8.8.0", "O(1)")
+        .arguments(&[
+            KEY,
+            Argument::one_of(
+                "increment",
+                &[
+                    Argument::new("float", ArgumentKind::Double).token("BYFLOAT"),
+                    Argument::integer("integer").token("BYINT"),
+                ],
+            )
+            .optional(),
+            Argument::word("saturate", "SATURATE").optional(),
+            Argument::string("lowerbound").token("LBOUND").optional(),
+            Argument::string("upperbound").token("UBOUND").optional(),
+            EXPIRATION.optional(),
+            Argument::word("enx", "ENX").optional(),
+        ])
+        .handler(bounded::incr_ex)
+        .events(Events::Custom(bounded::events)),
     counter(CommandId::DecrBy, "decrby", 3, "Subtracts from a key's integer and returns the result.")
         .arguments(&[Argument::key(), Argument::integer("decrement")])
         .handler(counters::decr_by)
@@ -49,7 +69,7 @@ const EX: Argument = SECONDS.token("EX");
 const PX: Argument = MILLISECONDS.token("PX");
 const EXAT: Argument = Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT");
 const PXAT: Argument = Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT");
-/// GETEX's options.
+/// The options of GETEX and INCREX.
 const EXPIRATION: Argument =
     Argument::one_of("expiration", &[EX, PX, EXAT, PXAT, Argument::word("persist", "PERSIST")]);
 /// The expiry that SET and MSETEX give to a key.

@@ -3,7 +3,7 @@
 //! A proposer returns the command's reply as RESP. It is decoded here, once, and the wait decides by the variant.
 
 use bytes::Bytes;
-use ringkv_base::codec::{ErrorCode, ReplyValue};
+use ringkv_base::codec::ReplyValue;
 use ringkv_peer::UpdateResult;
 
 use crate::request::batch::quorum_errors::EncodedReply;
@@ -16,7 +16,7 @@ pub(super) enum Attempt {
     /// It has taken or read something.
     Found(Bytes),
     /// The command was carried out, and has replied with an error.
-    Rejected(ErrorCode, Bytes),
+    Rejected(Bytes),
     /// The cluster has not carried it out.
     NotDone(EncodedReply),
     /// It may have taken something.
@@ -28,7 +28,7 @@ impl Attempt {
     pub(super) fn into_reply(self) -> Option<EncodedReply> {
         match self {
             Self::Nothing => None,
-            Self::Found(reply) | Self::Rejected(_, reply) => Some(reply.into()),
+            Self::Found(reply) | Self::Rejected(reply) => Some(reply.into()),
             Self::NotDone(reply) | Self::Unknown(reply) => Some(reply),
         }
     }
@@ -39,7 +39,7 @@ impl From<UpdateResult> for Attempt {
         match result {
             UpdateResult::Done { reply, .. } => match ReplyValue::decode(&reply) {
                 Some(ReplyValue::Nil) => Self::Nothing,
-                Some(ReplyValue::Error(code)) => Self::Rejected(code, reply),
+                Some(ReplyValue::Error) => Self::Rejected(reply),
                 _ => Self::Found(reply),
             },
             UpdateResult::NotDone { .. } => Self::NotDone(result.into()),

@@ -84,12 +84,12 @@ async fn missing_group(server: &Server, quorum: Quorum, command: &BlockingComman
     let queries = keys.iter().zip(&outcomes).map(query).collect::<Option<_>>()?;
     let results = server.updates.answer_queries(quorum, queries).await;
     for (key, result) in command.keys.clone().zip(results) {
-        if !matches!(result.into(), Attempt::Rejected(..)) {
+        if !matches!(result.into(), Attempt::Rejected(_)) {
             continue;
         }
         // The query may have read a replica that is behind. An update does not.
         let update = parse_update(command.dry_read(key), command.protocol).ok()?;
-        if let error @ Attempt::Rejected(..) = updates::run(server, update).await.into() {
+        if let error @ Attempt::Rejected(_) = updates::run(server, update).await.into() {
             return Some(error);
         }
     }

@@ -27,7 +27,9 @@ mod wait;
 mod waking;
 pub(crate) mod yielding;
 
-use crate::catalog::spec::{Blocking, CommandSpec};
+use ringkv_peer::Release;
+
+use crate::catalog::spec::{Awaited, Blocking, CommandSpec};
 use crate::errors::CommandError;
 use crate::request::context::{Context, Flow};
 
@@ -54,6 +56,11 @@ impl Context<'_> {
             // It does not wait, or its handler says what is wrong with it.
             return self.update(spec).expect("a blocking command has a handler");
         };
+        if !self.server.replica.all_have(Release::V0_7)
+            && matches!(command.awaited(), Some(Awaited::EntryToClaim { .. }))
+        {
+            return Err(CommandError::NeedsUpgrade("XREADGROUP with CLAIM"));
+        }
         Ok(match try_in_batch(self, &command) {
             Some(flow) => flow,
             // The replies before it must not wait with it.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::time::UnixMs;
 use ringkv_base::value::{Kind, Value};
 use ringkv_peer::{ReadRecord, ReadValue};
 use tokio::task::yield_now;
@@ -88,18 +89,21 @@ fn wake(server: &Server, key: &Bytes, record: Option<ReadRecord>, lines: &Lines)
         value.map(|value| replica.known_value(slot, key, version).map_or(value, ReadValue::Whole))
     });
     for (awaited, clients) in lines {
-        for &id in clients.iter().take(clients_to_wake(awaited, value.as_ref())) {
+        for &id in clients.iter().take(clients_to_wake(awaited, value.as_ref(), replica.wall.now())) {
             server.clients.blocked.signal(id, Some(key), None);
         }
     }
 }
 
 /// Of a large value, only the kind is known. A list or a sorted set has many elements then, and a stream may have a new entry.
-fn clients_to_wake(awaited: &Awaited, value: Option<&ReadValue>) -> usize {
+fn clients_to_wake(awaited: &Awaited, value: Option<&ReadValue>, now: UnixMs) -> usize {
     let elements = match value {
         Some(ReadValue::Summary(summary)) if awaited.popped_kind() == Some(summary.kind) => usize::MAX,
         Some(ReadValue::Summary(summary)) if awaited.popped_kind().is_none() && summary.kind == Kind::Stream => 1,
-        value => awaited.elements_in(value.and_then(ReadValue::whole).map(Value::as_ref)),
+        value => {
+            let value = value.and_then(ReadValue::whole).map(Value::as_ref);
+            awaited.elements_in(value) + awaited.claimable_in(value, now, now).map_or(0, |claimable| claimable.count)
+        }
     };
     if elements > 0 && !awaited.is_taken() { usize::MAX } else { elements }
 }

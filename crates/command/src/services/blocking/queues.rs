@@ -11,12 +11,13 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::NodeNumber;
+use ringkv_base::time::UnixMs;
 use ringkv_base::value::{Kind, ValueRef};
 use ringkv_base::version::Version;
 use ringkv_cluster::handler::CurrentValue;
 use tokio::time::Instant;
 
-use crate::catalog::spec::Awaited;
+use crate::catalog::spec::{Awaited, Claimable};
 
 use super::blocked_keys::blocked_name;
 
@@ -53,6 +54,8 @@ pub(super) struct WaitQueues {
     by_key: BTreeMap<Bytes, Queue>,
     /// The keys whose queues may be waiting for woken clients, or for a silent node.
     with_turns: BTreeSet<Bytes>,
+    /// The keys for which consumers with CLAIM wait, each with the time at which an entry may become idle enough.
+    alarms: BTreeMap<Bytes, UnixMs>,
 }
 
 /// The clients that wait for one key.
@@ -103,6 +106,8 @@ struct Line {
     woken_since: u64,
     /// The last client for which the key has had too few elements. The clients up to it are *blocked*.
     last_blocked: Option<WaiterId>,
+    /// If its clients claim entries, the time before which none is idle enough.
+    claimable_from: UnixMs,
 }
 
 /// What has become of an entry that was to be renewed.
@@ -116,6 +121,8 @@ pub(super) enum Renewal {
 /// What a queue knows of its cluster when it wakes clients.
 pub(super) struct Circumstances<'a> {
     pub(super) at: Instant,
+    /// The same time by the clock that stamps deliveries.
+    pub(super) wall: UnixMs,
     /// The clients of these nodes are passed over, and keep their places.
     pub(super) silent_nodes: &'a [NodeNumber],
 }
@@ -170,13 +177,16 @@ impl WaitQueues {
         !line.is_some_and(|line| line.woken.is_empty() && line.is_blocked())
     }
 
-    pub(super) fn has_turns(&self) -> bool {
-        !self.with_turns.is_empty()
+    /// Whether some key may need [`Self::wake`] merely because time passes.
+    pub(super) fn depends_on_time(&self) -> bool {
+        !self.with_turns.is_empty() || !self.alarms.is_empty()
     }
 
-    /// The keys that need [`Self::wake`] although they have not changed, because a turn may be over.
-    pub(super) fn take_keys_with_turns(&mut self) -> BTreeSet<Bytes> {
-        std::mem::take(&mut self.with_turns)
+    /// The keys that need [`Self::wake`] although they have not changed: a turn may be over, or an entry idle enough.
+    pub(super) fn take_due_keys(&mut self, now: UnixMs) -> BTreeSet<Bytes> {
+        let mut keys = std::mem::take(&mut self.with_turns);
+        keys.extend(self.alarms.extract_if(.., |_, at| *at <= now).map(|(key, _)| key));
+        keys
     }
 
     /// All keys that have a queue.
@@ -226,7 +236,14 @@ impl WaitQueues {
                 line.woken_since = queue.progress.looks;
             }
             if (line.woken.is_empty() || !takes) && !line.waiting.is_empty() {
-                elements = awaited.elements_in(current.map(|current| current.value));
+                let value = current.map(|current| current.value);
+                elements = awaited.elements_in(value);
+                if let Some(Claimable { count, from }) = awaited.claimable_in(value, now.wall, line.claimable_from) {
+                    elements += count;
+                    line.claimable_from = from;
+                    let alarm = self.alarms.entry(key.clone()).or_insert(from);
+                    *alarm = from.min(*alarm);
+                }
                 let (wave, left) = line.next_wave(awaited, elements, &mut queue.entries, now);
                 if takes && left == 0 {
                     line.last_blocked = line.last_blocked.max(line.waiting.last().copied());
@@ -259,6 +276,7 @@ impl WaitQueues {
         wakeup.is_gone = queue.entries.is_empty() && queue.followers.is_empty();
         if wakeup.is_gone {
             self.by_key.remove(key);
+            self.alarms.remove(key);
         }
         wakeup
     }
@@ -387,7 +405,8 @@ mod tests {
 
         fn look(&mut self, after: Duration) -> Wakeup {
             let record = self.node.server.replica.store.peek(Slot::of_key(&KEY), &KEY, NOW);
-            let now = Circumstances { at: self.start + after, silent_nodes: &self.silent_nodes };
+            let wall = UnixMs(NOW.0 + u64::try_from(after.as_millis()).unwrap());
+            let now = Circumstances { at: self.start + after, wall, silent_nodes: &self.silent_nodes };
             self.queues.wake(&KEY, record.as_ref().and_then(CurrentValue::of), &now)
         }
 
@@ -412,12 +431,12 @@ mod tests {
         let mut bench =
             Bench::new([(3, Awaited::List), (0, Awaited::SortedSet), (1, Awaited::List), (2, Awaited::List)]);
         assert_eq!(bench.wake(Duration::ZERO), Some(vec![]));
-        assert!(bench.queues.take_keys_with_turns().is_empty());
+        assert!(bench.queues.take_due_keys(NOW).is_empty());
         assert_eq!(bench.wake_after("RPUSH k a"), [1]);
         assert_eq!(bench.wake(Duration::ZERO), Some(vec![]), "it is the turn of the first");
         bench.queues.remove(&KEY, id(1));
         assert_eq!(bench.wake(Duration::ZERO), Some(vec![2]));
-        assert_eq!(bench.queues.take_keys_with_turns(), [KEY].into());
+        assert_eq!(bench.queues.take_due_keys(NOW), [KEY].into());
         assert_eq!(bench.wake(WAKE_TIMEOUT), Some(vec![3]));
         assert!(bench.queues.sweep(&KEY, None, bench.start + LIFE));
         assert_eq!(bench.wake(LIFE), None, "no entry was renewed");
@@ -438,6 +457,24 @@ mod tests {
         assert_eq!(bench.wake_after("XADD k 2-0 f v"), [1], "the other group has not taken its entry yet");
         bench.queues.remove(&KEY, id(500));
         assert_eq!(bench.wake_after("XGROUP DESTROY k h"), (501..1000).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_consumer_that_claims_is_woken_when_an_entry_is_idle_or_released() {
+        let claiming = Awaited::EntryToClaim { group: "g".into(), min_idle_ms: 1000 };
+        let mut bench = Bench::new([(0, Awaited::EntryForGroup("g".into())), (1, claiming.clone()), (2, claiming)]);
+        for request in ["XADD k 1-0 f v", "XADD k 2-0 f v", "XGROUP CREATE k g 0"] {
+            bench.node.ask(request);
+        }
+        assert!(bench.wake_after("XREADGROUP GROUP g c STREAMS k >").is_empty());
+        assert_eq!(bench.wake_after("XNACK k g FAIL IDS 1 2-0"), [1]);
+        bench.queues.remove(&KEY, id(1));
+        assert!(bench.wake_after("XACK k g 2-0").is_empty());
+        bench.queues.take_due_keys(NOW);
+        assert_eq!(bench.wake(Duration::from_millis(10)), Some(vec![]));
+        assert!(bench.queues.take_due_keys(UnixMs(NOW.0 + 999)).is_empty());
+        assert_eq!(bench.queues.take_due_keys(UnixMs(NOW.0 + 1000)), [KEY].into());
+        assert_eq!(bench.wake(Duration::from_secs(1)), Some(vec![2]));
     }
 
     #[test]

@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkv_base::codec::{ErrorCode, Protocol, reply, strings_of};
+use ringkv_base::codec::{Protocol, reply, strings_of};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_base::topology::Quorum;
-use ringkv_base::value::Kind;
 use ringkv_cluster::coordinator::{Operation, OperationKind, Outcome, StrictReads, Update};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -197,11 +196,6 @@ async fn wait<F: Future<Output = ()>>(
             let reply = match outcome {
                 Attempt::Nothing => continue,
                 Attempt::Found(reply) => reply,
-                Attempt::Rejected(ErrorCode::NoGroup | ErrorCode::WrongType, _) if command.group().is_some() => {
-                    return Some(ControlFlow::Break(
-                        reply::encoded_error(lost_group(server, quorum, key).await).into(),
-                    ));
-                }
                 failure => return failure.into_reply().map(ControlFlow::Break),
             };
             if !is_ready(left()).await {
@@ -209,7 +203,7 @@ async fn wait<F: Future<Output = ()>>(
             }
             if let Some(words) = command.put_back(key, &reply)
                 && !is_on(Mutation::CancelledPopIsKept)
-                && let Attempt::Rejected(_, error)
+                && let Attempt::Rejected(error)
                 | Attempt::NotDone(EncodedReply { bytes: error, .. })
                 | Attempt::Unknown(EncodedReply { bytes: error, .. }) = attempt(server, quorum, command, words).await
             {
@@ -296,7 +290,7 @@ async fn try_woken(
             (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply))
         }
         // A key of another type is no reason to stop waiting for the others.
-        Some(Attempt::Rejected(..)) if has_other_keys => try_in_order(server, quorum, command, first, position).await,
+        Some(Attempt::Rejected(_)) if has_other_keys => try_in_order(server, quorum, command, first, position).await,
         Some(Attempt::NotDone(_)) if first < position => try_in_order(server, quorum, command, first, position).await,
         Some(outcome) => (position, outcome),
         None => try_in_order(server, quorum, command, first, position).await,
@@ -316,7 +310,7 @@ async fn try_in_order(
     for earlier in first..position {
         match try_last_of(server, quorum, command, from..earlier + 1).await {
             (_, Attempt::Nothing) => {}
-            (_, Attempt::Rejected(..)) => from = earlier + 1,
+            (_, Attempt::Rejected(_)) => from = earlier + 1,
             (_, Attempt::NotDone(_)) if !command.is_strict => {}
             outcome => return outcome,
         }
@@ -439,15 +433,6 @@ async fn pop_from_all(server: &Server, command: &BlockingCommand) -> Option<Atte
     match updates::run(server, update).await.into() {
         Attempt::NotDone(_) => None,
         outcome => Some(outcome),
-    }
-}
-
-/// Redis' error for a consumer whose stream or group has gone while it waited.
-async fn lost_group(server: &Server, quorum: Quorum, key: &Bytes) -> &'static str {
-    let kinds = server.coordinator.read_kinds(quorum, std::slice::from_ref(key)).await;
-    match kinds.is_ok_and(|kinds| kinds != [Some(Kind::Stream)]) {
-        true => "UNBLOCKED the stream key no longer exists",
-        false => "NOGROUP the consumer group this client was blocked on no longer exists",
     }
 }
 

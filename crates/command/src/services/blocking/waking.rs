@@ -20,7 +20,7 @@ use super::{entries, polling};
 
 /// The queues of so many keys are swept before other tasks run.
 const KEYS_AT_ONCE: usize = 512;
-/// How often a queue looks whether it still has to wait for the clients that it has woken.
+/// How often a queue looks whether it still has to wait for the clients that it has woken, or for an idle entry.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Serves this node's wait queues and renews the entries of its own clients, until the future is dropped.
@@ -35,10 +35,10 @@ async fn wake_on_changes(server: &Server) {
     let mut turns = interval(TURN_CHECK_INTERVAL);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let has_turns = queues.lock().has_turns();
+        let depends_on_time = queues.lock().depends_on_time();
         let keys = tokio::select! {
             biased;
-            _ = turns.tick(), if has_turns => queues.lock().take_keys_with_turns(),
+            _ = turns.tick(), if depends_on_time => queues.lock().take_due_keys(server.replica.wall.now()),
             changed = store.awaited_keys.changed() => changed,
         };
         wake_all(server, &keys);
@@ -73,7 +73,11 @@ async fn sweep(server: &Server) {
 
 /// Wakes the clients for which these keys have something now.
 fn wake_all<'k>(server: &Server, keys: impl IntoIterator<Item = &'k Bytes>) {
-    let circumstances = Circumstances { at: Instant::now(), silent_nodes: &entries::silent_nodes(server) };
+    let circumstances = Circumstances {
+        at: Instant::now(),
+        wall: server.replica.wall.now(),
+        silent_nodes: &entries::silent_nodes(server),
+    };
     let mut outbox = Outbox::new(server);
     for key in keys {
         wake(server, key, &circumstances, &mut outbox);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringkv_base::memory::working::{Charge, WorkingMemory};
-use ringkv_base::rdb::{self, PayloadEncoder};
+use ringkv_base::rdb::{self, PayloadEncoder, StreamFormat};
 use ringkv_base::time::UnixMs;
 use ringkv_store::{StoredRecord, Stub};
 
@@ -52,7 +52,7 @@ impl Dump {
             }
             // A cold value is read for this dump alone.
             let loaded_bytes = if record.stub().is_some() { value.as_ref().memory_len() } else { 0 };
-            let encoder = PayloadEncoder::new(value);
+            let encoder = PayloadEncoder::new(value, StreamFormat::Old);
             header(encoder.payload_len()).encode(&mut encoded);
             held_bytes += encoded.len() + encoder.memory_len() + loaded_bytes;
             segments.push_back(Segment::Encoded(std::mem::take(&mut encoded).into()));

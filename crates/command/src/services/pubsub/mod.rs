@@ -2,8 +2,8 @@
 //!
 //! A confirmation is an ordinary reply in its place among the others, while a message waits in the client's feed until
 //! its session sends it between two batches. So a message never comes before the confirmation of its subscription. Where
-//! one has to come before a reply (the client publishes to itself, or unsubscribes), the feed is emptied into the
-//! replies first (`output.rs`). Confirmations and messages also reach a client that has switched off its replies, as in Redis.
+//! its place among the replies matters (the client publishes to itself, or unsubscribes), the feed is emptied into
+//! them (`output.rs`). Confirmations and messages also reach a client that has switched off its replies, as in Redis.
 
 pub(crate) mod barrier;
 pub(crate) mod in_order;
@@ -145,11 +145,11 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
         || coordinator.replica.topology.quorum.replicas == 1 && !context.batch.out.is_empty();
     let pending =
         if may_follow_write { coordinator.start_publish(message) } else { coordinator.start_publish_at_once(message) };
-    write_messages(context.client, context.state, context.batch);
     match pending.known_count() {
         Some(count) => drop(context.integer(count.cast_signed())),
         None => context.batch.push_publish(pending, context.state.protocol),
     }
+    write_messages(context.client, context.state, context.batch);
     // The next message must not overtake a large one.
     if payload.len() >= LARGE_BULK_BYTES { Flow::EndBatch } else { Flow::Next }
 }
@@ -157,7 +157,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
 /// Has a message published after the earlier commands of its batch, without ending the batch.
 fn queue_message(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     let Context { server, request, .. } = *context;
-    // A subscriber gets its own message before the reply. A single copy is updated at once, and its events would come first.
+    // A subscriber gets its own message right after the reply. A single copy is updated at once, and its events would come first.
     let is_subscriber = context.state.subscriber.as_ref().is_some_and(|subscriber| subscriber.counts().any());
     if is_subscriber
         || server.replica.topology.is_unreplicated()
@@ -309,8 +309,8 @@ pub(crate) async fn publish_after_updates(
     let coordinator = &*server.coordinator;
     server.barriers.wait_for_updates(coordinator, &updated, server.updates.proposers_to_await(&updated, None)).await;
     let count = coordinator.publish(Message { is_sharded, channel: &channel, payload: &payload }).await;
-    write_messages(client, state, batch);
     reply::integer(&mut batch.out, count.cast_signed());
+    write_messages(client, state, batch);
 }
 
 #[cfg(test)]

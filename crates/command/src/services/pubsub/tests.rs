@@ -48,11 +48,11 @@ fn a_subscriber_may_do_little_in_resp2_and_everything_in_resp3() {
 }
 
 #[test]
-fn a_clients_own_message_comes_before_the_reply_that_depends_on_it() {
+fn a_message_has_its_place_among_the_replies_that_depend_on_it() {
     let mut bench = TestBench::single_node();
     bench.ask("HELLO 3");
     bench.ask("SUBSCRIBE c");
-    assert_eq!(asked(&mut bench, "PUBLISH c x"), ">3 $7 message $1 c $1 x :1 ");
+    assert_eq!(asked(&mut bench, "PUBLISH c x"), ":1 >3 $7 message $1 c $1 x ");
     let publish = |bench: &TestBench| {
         let message = Message { is_sharded: false, channel: b"c", payload: b"y" };
         assert_eq!(bench.server.node.subscriptions.deliver(message), 1);

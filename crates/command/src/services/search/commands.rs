@@ -10,16 +10,16 @@ use ringkv_base::util::fsync::SmallFiles;
 use ringkv_base::util::lanes::Owner;
 use ringkv_base::util::task::BoxedFuture;
 use ringkv_cluster::coordinator::{Traits, Update};
-use ringkv_peer::{PeerReply, TurnRequest, TurnStep, UpdateResult};
+use ringkv_peer::{PeerReply, Release, TurnRequest, TurnStep, UpdateResult};
 use ringkv_search::{Definition, DocumentFilter, Verb};
 
-use super::definitions::{UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
+use super::definitions::{Defined, UNKNOWN_INDEX, UNKNOWN_INDEX_TO_DROP, valid_name};
 use super::gathering::{Gathering, Unserved};
 use super::messages::{Failure, FormerTurnStep, Order, Part, Request, Task};
 use super::searcher::parse;
 use super::searching::{Attempts, Caller, SEARCHES, find, wrong_part};
 use super::wire::Wire;
-use super::{cursor_ids, cursors, follower, info, paging, remote};
+use super::{cursor_ids, cursors, follower, info, paging, remote, temporary};
 use crate::admin::acl;
 use crate::catalog::spec::{Access, CommandId};
 use crate::errors::CommandError;
@@ -64,7 +64,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, id: CommandId) -> Result<Flow,
     Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
         infallible(async move {
             let caller = (server, &**client, &*state);
-            let mut attempts = Attempts::new(caller, (id, access_of(id, &words)), index_in(id, &words));
+            let mut attempts = Attempts::new(caller, (id, Access::READ), index_in(id, &words));
             loop {
                 match serve(caller, id, &words, &mut attempts).await {
                     Ok(reply) => return batch.out.extend(reply),
@@ -81,10 +81,6 @@ fn index_in(id: CommandId, words: &[Bytes]) -> &[u8] {
     words
         .get(usize::from(matches!(id, CommandId::FtCursor | CommandId::FtAliasAdd | CommandId::FtAliasUpdate)))
         .map_or(&[], |word| word)
-}
-
-fn access_of(id: CommandId, words: &[Bytes]) -> Access {
-    if id == CommandId::FtDropIndex && words.len() > 1 { Access::FULL } else { Access::READ }
 }
 
 /// One attempt of a command that is no search.
@@ -112,9 +108,15 @@ async fn serve(
         }
         (CommandId::FtCreate, [name, words @ ..]) => {
             let (name, definition) = (valid_name(name)?, Definition::parse(words.to_vec())?);
-            acl::check_index(caller, (id, Access::READ), name.as_bytes(), &definition.prefixes)?;
+            // A temporary index deletes its documents in the end.
+            let access = if definition.idle_max.is_some() { Access::FULL } else { Access::READ };
+            acl::check_index(caller, (id, access), name.as_bytes(), &definition.prefixes)?;
             // A FILTER that cannot be parsed is refused before any node stores the definition.
             DocumentFilter::of(&definition)?;
+            let has_new_option = definition.idle_max.is_some() || !definition.inert_options.is_empty();
+            if has_new_option && !caller.0.replica.all_have(Release::V0_7) {
+                return Err(CommandError::NeedsUpgrade("an index with TEMPORARY, NOOFFSETS or the like").into());
+            }
             indexes.change(|table| table.create(name, definition)).await
         }
         (CommandId::FtAlter, [_, schema, add, fields @ ..]) if is(schema, "SCHEMA") && is(add, "ADD") => {
@@ -123,10 +125,14 @@ async fn serve(
         }
         (CommandId::FtDropIndex, [_, option @ ..]) if option.len() <= 1 && option.iter().all(|word| is(word, "DD")) => {
             let mut gathering = attempts.next(|| UNKNOWN_INDEX_TO_DROP).await?;
-            if !option.is_empty() {
-                delete_documents(caller.0, &mut gathering).await?;
+            let Defined { name, definition, .. } = &gathering.index;
+            if option.is_empty() && definition.idle_max.is_none() {
+                indexes.change(|table| table.drop_index(name)).await
+            } else {
+                acl::check_index(caller, (id, Access::FULL), name.as_bytes(), &definition.prefixes)?;
+                drop_with_documents(caller.0, &mut gathering).await?;
+                Ok(())
             }
-            indexes.change(|table| table.drop_index(&gathering.index.name)).await
         }
         (CommandId::FtAliasAdd | CommandId::FtAliasUpdate, [alias, _]) => {
             let (alias, index) = (valid_name(alias)?, attempts.next(|| UNKNOWN_INDEX).await?.index.name);
@@ -200,8 +206,9 @@ async fn serve_cursor(
     }
 }
 
-/// Deletes the documents that an index has now, as DEL does. If that fails, the index stays, so the command can be repeated.
-async fn delete_documents(server: &Server, gathering: &mut Gathering<'_>) -> Result<(), Unserved> {
+/// Deletes the documents that an index has now, as DEL does, and then the index. If the first fails, the index stays,
+/// so the command can be repeated.
+pub(super) async fn drop_with_documents(server: &Server, gathering: &mut Gathering<'_>) -> Result<(), Unserved> {
     // Even on a full node, their keys take only a small part of the working memory.
     let page = (server.replica.working_memory.room().capacity >> 13).clamp(1000, 100_000).to_string();
     let search = (Verb::Search, ["*", "NOCONTENT", "LIMIT", "0", &page].map(|word| word.to_owned().into()).to_vec());
@@ -226,7 +233,7 @@ async fn delete_documents(server: &Server, gathering: &mut Gathering<'_>) -> Res
             tokio::task::yield_now().await;
         }
     }
-    Ok(())
+    gathering.indexes.change(|table| table.drop_index(&gathering.index.name)).await.map_err(Unserved::Error)
 }
 
 /// RINDEXES: merges the offer of a peer, and replies with this node's.
@@ -255,6 +262,7 @@ pub(crate) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber, request: &
             let request_timeout = context.server.replica.config.request_timeout();
             indexes.coordinator.turns.serve(TurnRequest { id, step }, request_timeout) == PeerReply::Ok
         }
+        Request::IsUnused(name) => temporary::is_unused_here(indexes, &name),
         Request::Poll(id) => indexes.results.note_poll(id),
         Request::Outcome(id, piece, is_last) => indexes.results.take_piece(id, &piece, is_last),
     };
@@ -279,6 +287,11 @@ pub fn maintain_indexes(server: Arc<Server>) -> BoxedFuture<'static> {
             indexes.catch_up().await;
             sharing(&indexes.definitions, &server.coordinator).run().await;
         };
-        tokio::join!(share, follower::run_all(indexes), indexes.idle.run(&indexes.coordinator, &indexes.logs));
+        tokio::join!(
+            share,
+            follower::run_all(indexes),
+            indexes.idle.run(&indexes.coordinator, &indexes.logs),
+            temporary::drop_unused(&server)
+        );
     })
 }

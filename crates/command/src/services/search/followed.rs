@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use ringkv_base::time::UnixMs;
 use ringkv_search::{Definition, Index};
 use tokio::sync::{Notify, OwnedRwLockReadGuard, RwLock, oneshot};
+use tokio::time::Instant;
 
 use super::definitions::Defined;
 use super::messages::Failure;
@@ -17,6 +18,8 @@ pub(super) struct Followed {
     pub(super) definition: Arc<Definition>,
     /// When the definition was made.
     pub(super) defined_at: UnixMs,
+    /// When this node last searched the index or changed a document in it.
+    pub(super) used_at: Mutex<Instant>,
     /// Only the follower writes. The inner lock is asynchronous, since a long search or a large batch holds it on another thread.
     /// The follower may leave it to long searches, and put a copy in its place.
     pub(super) index: Mutex<Arc<RwLock<Index>>>,
@@ -62,10 +65,18 @@ impl Followed {
             index: Arc::new(RwLock::new(Index::new(Arc::clone(&definition)))).into(),
             definition,
             defined_at: version.hlc().wall(),
+            used_at: Mutex::new(Instant::now()),
             waiters: Mutex::new(Some(Vec::new())),
             has_waiters: Notify::new(),
             state: Mutex::default(),
             former: Mutex::default(),
+        }
+    }
+
+    /// Keeps a temporary index for its time from now on.
+    pub(super) fn note_use(&self) {
+        if self.definition.idle_max.is_some() {
+            *self.used_at.lock() = Instant::now();
         }
     }
 

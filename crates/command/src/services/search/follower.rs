@@ -503,6 +503,9 @@ impl Follower {
             let version = found.version.max(own);
             (before.is_some() || self.newest_read < Some(version), version)
         };
+        if has_changed && found.record.is_some() {
+            self.followed.note_use();
+        }
         if has_changed {
             self.has_changed_in_round = true;
             self.newest_read = self.newest_read.max(Some(version));

@@ -49,7 +49,7 @@ pub(super) fn write(index: &Defined, parts: &[Description], own: State, protocol
     let is_dropped = own.is_out_of_memory;
     let mut items = vec![
         ("index_name", text(&index.name)),
-        ("index_options", Item::List(Vec::new())),
+        ("index_options", Item::List(definition.inert_options.iter().copied().map(text).collect())),
         ("index_definition", describe(definition)),
         ("attributes", Item::List(definition.fields.iter().map(|field| describe_field(field, protocol)).collect())),
         ("num_docs", Item::Count(documents)),

@@ -22,6 +22,8 @@ pub(super) enum Request {
     News(u64, Vec<(Version, Option<Cursor>)>),
     /// A step of a turn, from a node of 0.6.0. The reply is `OK` if it is granted.
     Turn(Version, FormerTurnStep),
+    /// The reply is `OK` if the node has not used the temporary index with this name for its time.
+    IsUnused(String),
 }
 
 /// The steps of `RTURN` that a node of 0.6.0 takes to change the definitions.
@@ -133,7 +135,7 @@ pub(super) enum Failure {
     Unavailable(String),
 }
 
-wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places), 5 => Turn(id, step));
+wire_enum!(Request: 0 => Changes(question), 1 => Start(id, order), 2 => Poll(id), 3 => Outcome(id, piece, is_last), 4 => News(epoch, places), 5 => Turn(id, step), 6 => IsUnused(name));
 wire_enum!(FormerTurnStep: 0 => Ask, 1 => Keep, 2 => End);
 wire_struct!(Question: epoch, reader, prefixes, cursor, keys);
 wire_struct!(Cursor: log, listed, position);

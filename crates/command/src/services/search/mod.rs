@@ -15,6 +15,7 @@
 //! | `gathering.rs`, `remote.rs` | the client's node gives each shard to a searcher |
 //! | `searching.rs`, `replies.rs`, `cursors.rs`, `info.rs` | FT.SEARCH, FT.AGGREGATE, FT.CURSOR and FT.INFO |
 //! | `paging.rs` | cursors that keep only keys, and load each page when it is read |
+//! | `temporary.rs` | dropping a TEMPORARY index that nobody uses |
 //! | `messages.rs`, `wire.rs` | `RSEARCH` |
 
 mod commands;
@@ -42,6 +43,7 @@ mod searcher;
 pub(crate) mod searching;
 mod sources;
 pub(crate) mod specs;
+mod temporary;
 #[cfg(test)]
 mod tests;
 mod unseen;

@@ -44,6 +44,7 @@ pub(super) async fn serve(
     }
     let followed =
         indexes.followed(&order.index.0).filter(|_| has_definition(indexes, &order)).ok_or(Failure::Outdated)?;
+    followed.note_use();
     let is_declined = |followed: &Followed| !order.waits && followed.percent().is_some();
     let Some(search) = order.task.search() else {
         if is_declined(&followed) {

@@ -97,6 +97,11 @@ fn reductions_keep_their_bytes() {
 }
 
 #[test]
+fn the_question_about_a_temporary_index_keeps_its_bytes() {
+    assert_eq!(line_of(&Request::IsUnused("i".to_owned())), "060000000169\n");
+}
+
+#[test]
 fn definitions_keep_their_bytes() {
     let index = Entry::Index(Definition::parse(["SCHEMA", "t", "TAG"].map(Bytes::from).into()).unwrap().into());
     for (entry, expected) in [(index, &b"\x03\x06SCHEMA\x01t\x03TAG"[..]), (Entry::Alias("i".to_owned()), b"\0\x01i")] {

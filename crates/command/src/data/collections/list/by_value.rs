@@ -5,7 +5,7 @@ use ringkv_cluster::handler::UpdateContext;
 use smallvec::SmallVec;
 
 use super::open;
-use crate::data::collections::arguments::{at_least, integer, is};
+use crate::data::collections::arguments::{at_least, is, negatable};
 use crate::data::collections::replies::Replies;
 use crate::errors::CommandError;
 use crate::request::updates::UpdateContextExt;
@@ -53,7 +53,7 @@ pub(super) fn lpos(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     for option in context.args[3..].chunks(2) {
         match *option {
             [word, rank] if is(word, "RANK") => {
-                let rank = integer(rank)?;
+                let rank = negatable(rank)?;
                 search.is_backwards = rank < 0;
                 search.skipped = magnitude(rank).checked_sub(1).ok_or_else(|| CommandError::text(ZERO_RANK))?;
             }
@@ -81,7 +81,7 @@ pub(super) fn lpos(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
 
 /// LREM key count element.
 pub(super) fn lrem(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let count = integer(context.args[2])?;
+    let count = negatable(context.args[2])?;
     let mut list = open(context, 0)?;
     let search = Search { is_backwards: count < 0, max_found: unlimited_if_zero(magnitude(count)), ..Search::FIRST };
     let mut positions = search.run(context, &list, context.args[3])?;

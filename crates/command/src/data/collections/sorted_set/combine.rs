@@ -106,6 +106,9 @@ impl<'a> Query<'a> {
                 return Err(CommandError::Syntax);
             }
         }
+        for input in &mut query.inputs {
+            input.ignores_scores = query.aggregate == Aggregate::Count;
+        }
         Ok(query)
     }
 
@@ -138,6 +141,8 @@ impl<'a> Query<'a> {
 struct Input<'a> {
     members: Members<'a>,
     weight: f64,
+    /// Whether each member has the score 1, as in a plain set.
+    ignores_scores: bool,
 }
 
 enum Members<'a> {
@@ -148,7 +153,7 @@ enum Members<'a> {
 impl<'a> Input<'a> {
     fn open(value: Option<ValueRef<'a>>) -> Result<Self, CommandError> {
         let members = SortedSet::open(value).map(Members::Sorted).or_else(|_| Set::open(value).map(Members::Plain))?;
-        Ok(Self { members, weight: 1.0 })
+        Ok(Self { members, weight: 1.0, ignores_scores: false })
     }
 
     fn len(&self) -> usize {
@@ -158,10 +163,14 @@ impl<'a> Input<'a> {
         }
     }
 
+    fn weighted(&self, score: f64) -> f64 {
+        if self.ignores_scores { self.weight } else { score * self.weight }
+    }
+
     /// The weighted score of a member, which is NaN for zero times infinity.
     fn score(&self, member: &[u8]) -> Option<f64> {
         match &self.members {
-            Members::Sorted(set) => set.score(member).map(|score| score * self.weight),
+            Members::Sorted(set) => set.score(member).map(|score| self.weighted(score)),
             Members::Plain(set) => set.contains(member).then_some(self.weight),
         }
     }
@@ -170,7 +179,7 @@ impl<'a> Input<'a> {
     fn entries(&self) -> Box<dyn Iterator<Item = Entry<'_>> + '_> {
         match &self.members {
             Members::Sorted(set) => {
-                Box::new(set.iter().map(|(member, score)| (member, zero_if_nan(score * self.weight))))
+                Box::new(set.iter().map(|(member, score)| (member, zero_if_nan(self.weighted(score)))))
             }
             Members::Plain(set) => Box::new(set.iter().map(|member| (member, self.weight))),
         }
@@ -178,22 +187,24 @@ impl<'a> Input<'a> {
 }
 
 /// How the scores that a member has in several inputs become one.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Aggregate {
     Sum,
+    /// The sum of the weights of the inputs that have the member.
+    Count,
     Min,
     Max,
 }
 
 impl Aggregate {
     fn parse(word: &[u8]) -> Result<Self, CommandError> {
-        let names = [("SUM", Self::Sum), ("MIN", Self::Min), ("MAX", Self::Max)];
+        let names = [("SUM", Self::Sum), ("MIN", Self::Min), ("MAX", Self::Max), ("COUNT", Self::Count)];
         names.into_iter().find_map(|(name, aggregate)| is(word, name).then_some(aggregate)).ok_or(CommandError::Syntax)
     }
 
     fn apply(self, total: f64, score: f64) -> f64 {
         match self {
-            Self::Sum => zero_if_nan(total + score),
+            Self::Sum | Self::Count => zero_if_nan(total + score),
             Self::Min if score < total => score,
             Self::Max if score > total => score,
             Self::Min | Self::Max => total,

@@ -52,7 +52,12 @@ const BY: Argument =
 const END: Argument = Argument::one_of("end", &[Argument::word("min", "MIN"), Argument::word("max", "MAX")]);
 const AGGREGATE: Argument = Argument::one_of(
     "aggregate",
-    &[Argument::word("sum", "SUM"), Argument::word("min", "MIN"), Argument::word("max", "MAX")],
+    &[
+        Argument::word("sum", "SUM"),
+        Argument::word("min", "MIN"),
+        Argument::word("max", "MAX"),
+        Argument::word("count", "COUNT"),
+    ],
 )
 .token("AGGREGATE")
 .optional();

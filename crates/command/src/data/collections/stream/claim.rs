@@ -143,7 +143,8 @@ impl<'a> Claim<'a> {
             None if self.force => 1,
             _ => return,
         };
-        let deliveries = self.deliveries.unwrap_or(earlier_deliveries.saturating_add(u64::from(!self.just_id)));
+        let counted = if self.just_id { earlier_deliveries } else { Pending::one_more(earlier_deliveries) };
+        let deliveries = self.deliveries.unwrap_or(counted);
         let consumer = *self
             .consumer
             .get_or_insert_with(|| stream.put_consumer(group, self.consumer_name, ConsumerTimes::active(self.now)));

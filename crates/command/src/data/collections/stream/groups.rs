@@ -25,7 +25,7 @@ pub(super) fn create(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     if stream.group(args[3]).is_some() {
         return Err(CommandError::text("BUSYGROUP Consumer Group name already exists"));
     }
-    stream.put_group(args[3], Progress { last_delivered, entries_read });
+    stream.put_group(args[3], progress(&stream, last_delivered, entries_read));
     save(context, 0, stream);
     context.ok();
     Ok(())
@@ -41,7 +41,7 @@ pub(super) fn set_id(context: &mut UpdateContext<'_>) -> Result<(), CommandError
         return Err(syntax_error(args));
     }
     let last_delivered = if args[4] == b"$" { stream.last_id() } else { ids::bound(args[4], 0)? };
-    stream.put_group(args[3], Progress { last_delivered, entries_read });
+    stream.put_group(args[3], progress(&stream, last_delivered, entries_read));
     save(context, 0, stream);
     context.ok();
     Ok(())
@@ -81,6 +81,11 @@ pub(super) fn delete_consumer(context: &mut UpdateContext<'_>) -> Result<(), Com
     context.length(stream.remove_consumer(group, context.args[4]));
     save(context, 0, stream);
     Ok(())
+}
+
+/// The progress that CREATE or SETID gives a group. It cannot have read more entries than were added.
+fn progress(stream: &Stream<'_>, last_delivered: StreamId, entries_read: Option<u64>) -> Progress {
+    Progress { last_delivered, entries_read: entries_read.map(|count| count.min(stream.metadata().entries_added)) }
 }
 
 /// The options of CREATE and SETID.

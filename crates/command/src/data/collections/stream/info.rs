@@ -1,5 +1,6 @@
 //! The subcommands of XINFO.
 
+use ringkv_base::time::UnixMs;
 use ringkv_base::value::Stream;
 use ringkv_base::value::stream::{Group, Progress, StreamId};
 use ringkv_cluster::handler::UpdateContext;
@@ -19,7 +20,7 @@ const DEFAULT_COUNT: usize = 10;
 pub(super) fn consumers(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let stream = open(context, 0)?.ok_or(CommandError::NoSuchKey)?;
     let (group, now) = (group_of_subcommand(context, &stream)?, context.now);
-    context.array_of(stream.consumers(group), |context, (name, consumer, times)| {
+    context.array_of(stream.visible_consumers(group).into_iter(), |context, (name, consumer, times)| {
         context.map(4);
         context.label("name").bulk(name);
         context.label("pending").length(stream.pending_of(consumer, StreamId::ALL).len());
@@ -34,7 +35,7 @@ pub(super) fn groups(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     context.array_of(stream.groups(), |context, (name, group, progress)| {
         context.map(6);
         context.label("name").bulk(name);
-        context.label("consumers").length(stream.consumers(group).len());
+        context.label("consumers").length(stream.visible_consumer_count(group));
         context.label("pending").length(stream.pending(group, StreamId::ALL).len());
         write_progress(context, &stream, progress);
     })
@@ -77,10 +78,11 @@ fn write_full(context: &mut UpdateContext<'_>, stream: &Stream<'_>, count: usize
         let pending = stream.pending(group, StreamId::ALL);
         context.label("pel-count").length(pending.len());
         context.label("pending").array_of(pending.take(count), |context, pending| {
+            let (consumer, delivered_at) = stream.delivery(&pending).unwrap_or((b"", UnixMs(0)));
             context.array(4);
             context.id(pending.id);
-            context.bulk(stream.consumer_name(pending.consumer));
-            context.unsigned(pending.delivered_at.0);
+            context.bulk(consumer);
+            context.unsigned(delivered_at.0);
             context.unsigned(pending.deliveries);
         })?;
         write_consumers(context.label("consumers"), stream, group, count)?;
@@ -95,8 +97,8 @@ fn write_consumers(
     group: Group,
     count: usize,
 ) -> Result<(), CommandError> {
-    context.array(stream.consumers(group).len());
-    for (name, consumer, times) in stream.consumers(group) {
+    context.array(stream.visible_consumer_count(group));
+    for (name, consumer, times) in stream.visible_consumers(group) {
         let pending = stream.pending_of(consumer, StreamId::ALL);
         context.map(5);
         context.label("name").bulk(name);

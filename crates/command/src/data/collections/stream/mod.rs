@@ -12,6 +12,7 @@ mod pending;
 mod range;
 mod read;
 mod references;
+mod release;
 mod replies;
 mod specs;
 #[cfg(test)]

@@ -45,8 +45,13 @@ pub(super) fn list(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     context.array_of(found.iter(), |context, pending| {
         context.array(4);
         context.id(pending.id);
-        context.bulk(stream.consumer_name(pending.consumer));
-        context.unsigned(pending.idle_ms(context.now));
+        if let Some((consumer, _)) = stream.delivery(pending) {
+            context.bulk(consumer);
+            context.unsigned(pending.idle_ms(context.now));
+        } else {
+            context.bulk(b"");
+            context.integer(-1);
+        }
         context.unsigned(pending.deliveries);
     })
 }
@@ -87,7 +92,8 @@ fn summarize(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     context.id(first.id);
     context.id(pending.next_back().unwrap_or(first).id);
     let counts: Vec<(&[u8], usize)> = stream
-        .consumers(group)
+        .visible_consumers(group)
+        .into_iter()
         .map(|(name, consumer, _)| (name, stream.pending_of(consumer, StreamId::ALL).len()))
         .filter(|&(_, count)| count > 0)
         .collect();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ringkv_base::codec::Protocol;
 use ringkv_base::database::name_of;
 use ringkv_base::value::Stream;
-use ringkv_base::value::stream::{Consumer, ConsumerTimes, Pending, StreamId};
+use ringkv_base::value::stream::{Consumer, ConsumerTimes, Entry, Group, Pending, StreamId};
 use ringkv_cluster::handler::UpdateContext;
 
 use super::replies::StreamReplies;
@@ -17,6 +17,7 @@ use crate::data::collections::arguments::is;
 use crate::data::collections::replies::{Replies, check_size};
 use crate::errors::CommandError;
 use crate::integer::parse_i64;
+use crate::request::reserve;
 use crate::request::updates::UpdateContextExt;
 use crate::request::work::Work;
 
@@ -25,9 +26,9 @@ const NEW_WITHOUT_GROUP: &str =
 
 /// The error for more streams than ids.
 fn unbalanced(has_group: bool) -> CommandError {
-    let (command, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
+    let (command, id) = if has_group { ("xreadgroup", "ID or '>'") } else { ("xread", "ID, '+', or '$'") };
     CommandError::text(format!(
-        "ERR Unbalanced '{command}' list of streams: for each stream key an ID or '{id}' must be specified."
+        "ERR Unbalanced '{command}' list of streams: for each stream key an {id} must be specified."
     ))
 }
 
@@ -49,6 +50,9 @@ fn timeout(args: &[&[u8]]) -> Result<Option<Duration>, CommandError> {
 fn awaited(args: &[&[u8]]) -> Result<Awaited, CommandError> {
     let Options { first_id, reader, .. } = Options::parse(args)?;
     match (reader, &args[first_id..]) {
+        (Some(GroupReader { group, min_idle_ms: Some(min_idle_ms), .. }), [_]) => {
+            Ok(Awaited::EntryToClaim { group: Bytes::copy_from_slice(group), min_idle_ms })
+        }
         (Some(reader), [_]) => Ok(Awaited::EntryForGroup(Bytes::copy_from_slice(reader.group))),
         (None, [b"+"]) => Ok(Awaited::EntryAbove(StreamId::MIN)),
         (None, [id]) => Ok(Awaited::EntryAbove(ids::exact(id)?)),
@@ -72,6 +76,8 @@ struct GroupReader<'a> {
     consumer: &'a [u8],
     /// Whether entries are delivered without becoming pending.
     no_ack: bool,
+    /// CLAIM: pending entries that have been idle for so long are delivered before the new ones.
+    min_idle_ms: Option<u64>,
 }
 
 impl<'a> Options<'a> {
@@ -84,6 +90,7 @@ impl<'a> Options<'a> {
             ))),
         };
         let (mut block_ms, mut count, mut names, mut no_ack) = (None, 0, None, false);
+        let mut min_idle_ms = None;
         let mut at = 1;
         let first_key = loop {
             at += match args[at..] {
@@ -101,6 +108,11 @@ impl<'a> Options<'a> {
                     check_allowed("GROUP")?;
                     names = Some((group, consumer));
                     3
+                }
+                [word, ms, ..] if is(word, "CLAIM") => {
+                    check_allowed("CLAIM")?;
+                    min_idle_ms = Some(parse_min_idle(ms)?);
+                    2
                 }
                 [word, ..] if is(word, "NOACK") => {
                     check_allowed("NOACK")?;
@@ -121,13 +133,18 @@ impl<'a> Options<'a> {
             block_ms,
             first_id: first_key + keys_and_ids / 2,
             count: unlimited_if_zero(count),
-            reader: names.map(|(group, consumer)| GroupReader { group, consumer, no_ack }),
+            reader: names.map(|(group, consumer)| GroupReader { group, consumer, no_ack, min_idle_ms }),
         })
     }
 }
 
+fn parse_min_idle(arg: &[u8]) -> Result<u64, CommandError> {
+    let ms = parse_i64(arg).ok_or_else(|| CommandError::text("ERR min-idle-time is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| CommandError::text("ERR min-idle-time must be a positive integer"))
+}
+
 /// `XREAD [COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]`, and XREADGROUP, which also has
-/// `GROUP group consumer` and `[NOACK]`.
+/// `GROUP group consumer`, `[CLAIM min-idle]` and `[NOACK]`.
 pub(super) fn read(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let Options { first_id, count, reader, .. } = Options::parse(context.args)?;
     let (start, mut served) = (context.out.len(), 0);
@@ -194,7 +211,12 @@ impl GroupReader<'_> {
             _ => ids::exact(id)?.successor(),
         };
         let Some((group, progress)) = stream.group(self.group) else { return Ok(false) };
-        if pending_from.is_none() && stream.last().is_none_or(|entry| entry.id <= progress.last_delivered) {
+        let claimed = match (self.min_idle_ms, pending_from) {
+            (Some(min_idle_ms), None) => longest_idle(context, stream, group, min_idle_ms, count)?,
+            _ => Vec::new(),
+        };
+        let has_new = stream.last().is_some_and(|entry| entry.id > progress.last_delivered);
+        if pending_from.is_none() && !has_new && claimed.is_empty() {
             stream.touch_consumer(group, self.consumer, context.now);
             return Ok(false);
         }
@@ -214,7 +236,16 @@ impl GroupReader<'_> {
             return Ok(true);
         }
         let mut ids = Vec::new();
-        context.entries(stream.after(progress.last_delivered).take(count).inspect(|entry| ids.push(entry.id)))?;
+        let new = stream.after(progress.last_delivered).take(count - claimed.len()).inspect(|entry| ids.push(entry.id));
+        if self.min_idle_ms.is_some() {
+            reply_with_deliveries(context, stream, &claimed, new)?;
+        } else {
+            context.entries(new)?;
+        }
+        for pending in claimed {
+            let deliveries = Pending::one_more(pending.deliveries);
+            stream.put_pending(Pending { consumer, delivered_at: context.now, deliveries, ..pending });
+        }
         stream.put_group(self.group, stream.advanced(progress, &ids));
         if !self.no_ack {
             for id in ids {
@@ -223,6 +254,46 @@ impl GroupReader<'_> {
         }
         Ok(true)
     }
+}
+
+/// Up to `count` entries that a consumer may claim, the longest idle first.
+fn longest_idle(
+    context: &mut UpdateContext<'_>,
+    stream: &Stream<'_>,
+    group: Group,
+    min_idle_ms: u64,
+    count: usize,
+) -> Result<Vec<Pending>, CommandError> {
+    let pending = stream.pending(group, StreamId::ALL).len();
+    Work::Pass(pending * size_of::<Pending>()).announce(context)?;
+    reserve::building(context, || 2 * pending * size_of::<Pending>())?;
+    let claimed: Vec<Pending> = stream.claimable(group, min_idle_ms, context.now).take(count).collect();
+    Work::Elements(claimed.len()).announce(context)?;
+    Ok(claimed)
+}
+
+/// Replies to a read with CLAIM, in which each entry also has its idle time and its earlier deliveries.
+fn reply_with_deliveries<'s>(
+    context: &mut UpdateContext<'_>,
+    stream: &'s Stream<'_>,
+    claimed: &[Pending],
+    new: impl ExactSizeIterator<Item = Entry<'s>>,
+) -> Result<(), CommandError> {
+    let (start, now) = (context.out.len(), context.now);
+    context.array(claimed.len() + new.len());
+    let claimed = claimed.iter().filter_map(|pending| {
+        let idle_ms = if stream.delivery(pending).is_some() { pending.idle_ms(now) } else { now.0 };
+        Some((stream.get(pending.id)?, idle_ms, pending.deliveries))
+    });
+    for (entry, idle_ms, deliveries) in claimed.chain(new.map(|entry| (entry, 0, 0))) {
+        check_size(context, start)?;
+        context.array(4);
+        context.id(entry.id);
+        context.fields(entry);
+        context.unsigned(idle_ms);
+        context.unsigned(deliveries);
+    }
+    Ok(())
 }
 
 /// The error for an ID that only XREAD takes.
@@ -246,7 +317,7 @@ fn deliver_again(
     context.array_of(pending.into_iter(), |context, pending| match stream.get(pending.id) {
         Some(entry) => {
             context.entry(entry);
-            let deliveries = pending.deliveries.saturating_add(1);
+            let deliveries = Pending::one_more(pending.deliveries);
             stream.put_pending(Pending { delivered_at: context.now, deliveries, ..pending });
         }
         None => {

@@ -32,6 +32,8 @@ pub(super) trait StreamReplies {
     fn id(&mut self, id: StreamId);
     /// Replies with an entry: its ID, then its fields and values.
     fn entry(&mut self, entry: Entry<'_>);
+    /// Replies with the fields and values of an entry.
+    fn fields(&mut self, entry: Entry<'_>);
     /// Replies with an array of what `write` makes of each item. Fails if that grows too large.
     fn array_of<T>(
         &mut self,
@@ -61,6 +63,11 @@ impl StreamReplies for UpdateContext<'_> {
     fn entry(&mut self, entry: Entry<'_>) {
         self.array(2);
         self.id(entry.id);
+        self.fields(entry);
+    }
+
+    #[inline]
+    fn fields(&mut self, entry: Entry<'_>) {
         self.array(2 * entry.fields().count());
         for (field, value) in entry.fields() {
             self.bulk(field);

@@ -3,7 +3,7 @@
 use crate::catalog::common::{KEY, LOADING_STALE, NONDETERMINISTIC, READ_FAST, WRITE_DENYOOM, WRITE_FAST};
 use crate::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec};
 
-use super::{claim, events, groups, info, pending, range, read, references, write};
+use super::{claim, events, groups, info, pending, range, read, references, release, write};
 
 const ID: Argument = Argument::string("id");
 const START: Argument = Argument::string("start");
@@ -142,6 +142,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         Argument::block("group_consumer", &[GROUP, CONSUMER]).token("GROUP"),
         COUNT,
         BLOCK,
+        option("CLAIM", "min-idle-time"),
         Argument::word("noack", "NOACK").optional(),
         STREAMS,
     ])
@@ -155,6 +156,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, GROUP, ID.multiple()])
         .handler(pending::acknowledge)
         .events(Events::None),
+    stream(
+        CommandId::XNack,
+        "xnack",
+        -7,
+        "Gives pending entries back to their group, so that any consumer can claim them.",
+    )
+    .documented(Group::Stream, "8.8.0", PER_ENTRY)
+    .flags(WRITE_FAST)
+    .keys(KeySpec::first(&["RW", "update"]))
+    .arguments(&[
+        KEY,
+        GROUP,
+        Argument::one_of(
+            "mode",
+            &[Argument::word("silent", "SILENT"), Argument::word("fail", "FAIL"), Argument::word("fatal", "FATAL")],
+        ),
+        IDS,
+        option("RETRYCOUNT", "count"),
+        Argument::word("force", "FORCE").optional(),
+    ])
+    .handler(release::release)
+    .events(Events::None),
     stream(CommandId::XPending, "xpending", -3, "Counts or lists the pending entries of a group.")
         .documented(Group::Stream, "5.0.0", PER_ENTRY)
         .flags(Flags::READONLY)

@@ -12,6 +12,9 @@ use crate::data::collections::arguments::{integer, is};
 use crate::errors::CommandError;
 use crate::request::updates::UpdateContextExt;
 
+const NO_IDEMPOTENT_PRODUCERS: &str =
+    "ERR ringkv has no idempotent producers, and so neither IDMP nor IDMPAUTO; give each entry an ID of its own";
+
 /// How many entries approximate trimming removes at most, unless LIMIT says otherwise.
 fn default_limit() -> usize {
     match STREAM_BLOCK_ENTRIES.get() {
@@ -138,6 +141,9 @@ impl<'a> AddOptions<'a> {
             rest = trimming.parse(rest)?;
             match rest.split_off_first() {
                 Some(word) if is(word, "NOMKSTREAM") => creates = false,
+                Some(word) if is(word, "IDMP") || is(word, "IDMPAUTO") => {
+                    return Err(CommandError::text(NO_IDEMPOTENT_PRODUCERS));
+                }
                 id => break id.copied().map(NewId::parse).transpose()?,
             }
         };

@@ -2,6 +2,7 @@
 
 pub(crate) mod bitfield;
 pub(crate) mod bits;
+pub(crate) mod bounded;
 pub(crate) mod compare;
 pub(crate) mod counters;
 mod edit;

@@ -103,6 +103,7 @@ const COMMANDS: &[&str] = &[
     "GETEX k", "GETEX k EX 100", "COPY k {k}d", "COPY k {k}d REPLACE", "COPY k k", "RENAME {k}d {k}e", "RENAMENX k {k}e",
     "RENAME none k", "RENAMENX {k}e {k}f", "GETDEL {k}f", "SETNX k 1", "RESTORE k 0 x", "LCS k {k}b", "LCS k k IDX LEN",
     "MSETEX 2 {k}d 1 {k}e 2 NX EX 9", "MSETEX 2 {k}d 1", "DIGEST {k}d", "DELEX {k}d IFNE 2", "DELIFEQ {k}e 2",
+    "INCREX {k}f BYINT 5 UBOUND 3 SATURATE EX 9", "INCREX {k}f BYFLOAT 0.5", "INCREX k",
     "DEL k k none", "UNLINK {k}b k", "PING", "PING x", "PING x y", "ECHO x", "GET k",
 ];
 
