@@ -8,7 +8,7 @@ use super::names::{Name, Series};
 use super::retention::{SharpDrop, Stored, displaced, fuller, to_hold};
 use super::setup::Setup;
 use super::store::{HELD, Stage, Store};
-use super::{BackupArguments, file, info_field, report_backup, takeover, write_moment};
+use super::{BackupArguments, file, info_field, report_backup, takeover_note, write_moment};
 use crate::transfer::client::Client;
 use crate::transfer::export::{Moment, Written};
 use crate::transfer::failure;
@@ -25,7 +25,7 @@ pub(super) fn run(
     report_backup(cluster, &[if outcome.is_ok() { b"GOOD" } else { b"FAILED" }]);
     if let Ok((own, held)) = &outcome {
         report_held(cluster, held.as_ref());
-        takeover::look_for(cluster, store, *own);
+        takeover_note::look_for(cluster, store, *own);
     }
     outcome.map(drop)
 }

@@ -12,7 +12,7 @@ use crate::Failure;
 use crate::transfer::backup::increment::FileId;
 use crate::transfer::backup::names::{Name, Series};
 use crate::transfer::backup::retention::count_for_days;
-use crate::transfer::backup::{file, report_backup, scheduled, takeover};
+use crate::transfer::backup::{file, report_backup, scheduled, takeover_note};
 use crate::transfer::capture::Exported;
 use crate::transfer::client::{Backoff, Client};
 use crate::transfer::export::{self, Target, Written, write_items};
@@ -50,7 +50,7 @@ fn store_base(options: &Options<'_>) -> Result<Recorder, Failure> {
     })?;
     report_base(&mut source.cluster, options);
     scheduled::report_held(&mut source.cluster, held.as_ref());
-    takeover::look_for(&mut source.cluster, store, series);
+    takeover_note::look_for(&mut source.cluster, store, series);
     Ok(Recorder::new(source, name, id, inventory, held))
 }
 

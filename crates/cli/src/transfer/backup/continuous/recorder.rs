@@ -17,7 +17,7 @@ use crate::transfer::backup::increment::{self, Definitions, FileId};
 use crate::transfer::backup::names::{IncrementName, Name};
 use crate::transfer::backup::retention::SharpDrop;
 use crate::transfer::backup::store::{Store, TAKEN_OVER};
-use crate::transfer::backup::{report_backup, takeover};
+use crate::transfer::backup::{report_backup, takeover_note};
 use crate::transfer::capture::{CaptureError, Captured, Exported};
 use crate::transfer::describe_key;
 use crate::transfer::export::{unwritable, whole_key};
@@ -120,7 +120,7 @@ impl Recorder {
             return Err(CaptureError::Lost(format!("{} {damage}", store.locate(&self.base, path))));
         }
         if found.contains_key(TAKEN_OVER) {
-            takeover::report(&mut self.source.cluster, store, &self.base);
+            takeover_note::report(&mut self.source.cluster, store, &self.base);
         }
         self.checked_at = began;
         Ok(())

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use super::arguments::{Filling, IfUsed};
 use super::check::Check;
-use super::points::{Backups, END_OF_TIME, Point};
 use super::position::Position;
-use super::route::{Rejections, Route};
 use super::standby::Standby;
+use crate::transfer::backup::moments::points::{Backups, END_OF_TIME, Point};
+use crate::transfer::backup::moments::route::{Rejections, Route};
 use crate::transfer::backup::names::show_time;
 use crate::transfer::backup::store::Store;
 use crate::transfer::client::{Client, Target};
@@ -131,15 +131,18 @@ impl Follower<'_> {
     /// The files that bring the standby to a later moment, if there are any.
     fn next_route(&self, position: &Position, searches: bool) -> Result<Option<Route>, Failure> {
         let &Self { store, with_setup, warnings, ref rejections, .. } = self;
-        let route = match position.start() {
+        let route = match position.reached.start() {
             Some(mut route) if !searches => {
                 route.extend(store, &route.backup.clone(), END_OF_TIME, rejections)?;
                 route
             }
             start => {
                 let backups = Backups::list(store)?;
-                let series =
-                    if let Some(series) = position.series() { Some(series) } else { backups.newest_series()? };
+                let series = if let Some(series) = position.reached.series() {
+                    Some(series)
+                } else {
+                    backups.newest_series()?
+                };
                 if backups.of(None).last().is_some_and(|newest| Some(newest.name.series) != series) {
                     warnings.add("the newest backups are of another cluster, or of one that has lost its data; the standby does not follow them");
                 }
@@ -149,10 +152,10 @@ impl Follower<'_> {
                 };
                 let points = backups.last_points(&backups.of(series), END_OF_TIME)?;
                 let Some(point) = points.into_iter().filter(is_ahead).max_by_key(Point::time) else { return Ok(None) };
-                position.route_to(&backups, &point, with_setup, rejections)?
+                position.reached.route_to(&backups, &point, with_setup, rejections)?
             }
         };
-        if (route.base.is_some() || !route.increments.is_empty()) && position.is_completed_by(&route) {
+        if (route.base.is_some() || !route.increments.is_empty()) && position.reached.is_completed_by(&route) {
             return Ok(Some(route));
         }
         route.obstacle.map_or(Ok(None), |obstacle| Err(failure(obstacle)))

@@ -4,17 +4,10 @@
 //! a part of it. `--match` takes another way, that of `partial/`.
 
 mod arguments;
-mod changes;
 mod check;
 mod follow;
-mod groups;
-mod list;
-mod members;
 mod partial;
-mod pattern;
-mod points;
 mod position;
-mod route;
 mod rules;
 mod settings;
 mod standby;
@@ -26,9 +19,15 @@ use std::path::Path;
 
 use ringkv_base::time::UnixMs;
 
+use super::members::wait_for_members;
+use super::moments::Routes;
+use super::moments::points::Backups;
+use super::moments::reached::Reached;
+use super::moments::route::Route;
 use super::names::{Name, Series, show_time};
+use super::pattern::Pattern;
 use super::store::Store;
-use super::{file, info_field, report, state};
+use super::{info_field, list, report, state};
 use crate::transfer::capture::Capture;
 use crate::transfer::client::{Client, Target};
 use crate::transfer::eviction::EvictionCounts;
@@ -38,11 +37,7 @@ use crate::transfer::{failure, reason_of, scan, with_advice};
 use crate::{Failure, print};
 use arguments::{Choice, Filling, IfUsed, Mode, PutBack};
 use check::Check;
-use members::wait_for_members;
-use pattern::Pattern;
-use points::Backups;
 use position::Position;
-use route::{Rejections, Route};
 use standby::Standby;
 
 const REPEAT: &str = "To continue, repeat the command.";
@@ -126,8 +121,8 @@ fn put_back(target: &Target, store: &Store, wanted: &PutBack) -> Result<(), Fail
         return Err(failure("the cluster is a standby, or a restore is under way; --match needs one that serves"));
     }
     let routes = Routes { store, with_setup: false, warnings: &Warnings::default() };
-    let route = routes.find(wanted.choice.name.as_deref(), wanted.choice.at, &Position::default())?;
-    let onward = wanted.changed_until.map(|until| routes.find(None, Some(until), &Position::after(&route)));
+    let route = routes.find(wanted.choice.name.as_deref(), wanted.choice.at, &Reached::default())?;
+    let onward = wanted.changed_until.map(|until| routes.find(None, Some(until), &Reached::after(&route)));
     partial::run(target, Pattern::new(&wanted.pattern), (&route, onward.transpose()?.as_ref()), wanted.consent)
 }
 
@@ -176,12 +171,12 @@ fn fill(target: &Target, store: &Store, choice: &Choice, filling: Filling) -> Re
 
 /// The time of the moment that the cluster got from the last restore that has locked it.
 pub(super) fn restored_time(cluster: &mut Client) -> Result<Option<UnixMs>, Failure> {
-    Ok(Position::of(cluster)?.applied.map(|applied| UnixMs(applied.time)))
+    Ok(Position::of(cluster)?.reached.applied.map(|applied| UnixMs(applied.time)))
 }
 
 /// Whether a cluster that serves was restored from these backups.
 fn has_taken_over(cluster: &mut Client, store: &Store) -> Result<bool, Failure> {
-    let former = Position::of(cluster)?.series();
+    let former = Position::of(cluster)?.reached.series();
     Ok(store.list()?.iter().any(|stored| Some(stored.name.series) == former))
 }
 
@@ -215,40 +210,6 @@ fn check_may_follow(
         _ => return Ok(()),
     };
     Err(failure(format!("the cluster cannot be a standby, since {reason}")))
-}
-
-/// Finds the files of a moment.
-struct Routes<'a> {
-    store: &'a Store,
-    with_setup: bool,
-    warnings: &'a Warnings,
-}
-
-impl Routes<'_> {
-    /// The route from `position` to the last moment up to `at`, in the backup with this name.
-    fn find(&self, name: Option<&str>, at: Option<UnixMs>, position: &Position) -> Result<Route, Failure> {
-        let unsound = |failure| with_advice(failure, "Nothing of it was restored. Choose another backup with --name.");
-        if at.is_none()
-            && let Some((directory, own_name)) = self.single_backup(name)
-        {
-            return Route::of_directory(directory, own_name, self.with_setup);
-        }
-        let backups = Backups::list(self.store)?;
-        let point = backups.choose(name, at, position.series(), self.warnings)?;
-        let route = position.route_to(&backups, &point, self.with_setup, &Rejections::default()).map_err(unsound)?;
-        route.require(self.store, &point, at).map(|()| route)
-    }
-
-    /// The directory of a backup without `--keep`, if the store is one, and a name for it.
-    fn single_backup(&self, name: Option<&str>) -> Option<(&Path, Name)> {
-        let Store::Directory(directory) = self.store else { return None };
-        let age =
-            directory.join(file::NAME).metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-        let own = Name::new(UnixMs(age.as_millis().try_into().ok()?), Series::Cluster(0))?;
-        let is_meant =
-            name.is_none_or(|name| name == own.to_string()) && self.store.list().is_ok_and(|all| all.is_empty());
-        is_meant.then_some((directory.as_path(), own))
-    }
 }
 
 /// A restore that runs to its end.
@@ -319,7 +280,7 @@ impl Restore<'_> {
 
     fn route(&self, name: Option<&str>, position: &Position) -> Result<Route, Failure> {
         let routes = Routes { store: self.store, with_setup: self.filling.with_setup, warnings: &self.warnings };
-        routes.find(name, self.at, position)
+        routes.find(name, self.at, &position.reached)
     }
 }
 

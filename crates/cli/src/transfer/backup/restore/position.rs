@@ -3,25 +3,18 @@
 use ringkv_base::hash_tags::HashTags;
 use serde::{Deserialize, Serialize};
 
-use super::points::{Backups, Point};
-use super::route::{Rejections, Route};
 use super::rules::OwnTags;
 use super::settings::{Own, Settings};
 use crate::Failure;
 use crate::connection::Reply;
-use crate::transfer::backup::increment::FileId;
-use crate::transfer::backup::names::{Name, Series};
+use crate::transfer::backup::moments::reached::Reached;
 use crate::transfer::client::Client;
 use crate::transfer::failure;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Position {
-    /// The name of the backup that `applied` belongs to, or that is being loaded.
-    pub(super) backup: String,
-    /// The last file that the cluster has whole.
-    pub(super) applied: Option<FileId>,
-    /// The time of the last file of which it may have parts.
-    pub(super) begun: u64,
+    #[serde(flatten)]
+    pub(super) reached: Reached,
     pub(super) own: Option<Own>,
     #[serde(default)]
     pub(super) own_tags: OwnTags,
@@ -44,47 +37,6 @@ impl Position {
             json => serde_json::from_slice(json)
                 .map_err(|_| failure("a later release has begun this restore; go on with that")),
         }
-    }
-
-    /// That of a cluster to which a route has been applied.
-    pub(super) fn after(route: &Route) -> Self {
-        Self { backup: route.backup.to_string(), applied: Some(route.end), ..Self::default() }
-    }
-
-    pub(super) fn series(&self) -> Option<Series> {
-        Name::parse(&self.backup).map(|name| name.series)
-    }
-
-    /// A route that begins here.
-    pub(super) fn start(&self) -> Option<Route> {
-        Some(Route::at(Name::parse(&self.backup)?, self.applied?))
-    }
-
-    /// Whether the cluster has one moment after this route, and no parts of later ones.
-    pub(super) fn is_completed_by(&self, route: &Route) -> bool {
-        route.base.is_some() || route.end.time >= self.begun
-    }
-
-    /// The route to `point`: from here if there is one, and otherwise from its base.
-    pub(super) fn route_to(
-        &self,
-        backups: &Backups<'_>,
-        point: &Point,
-        with_setup: bool,
-        rejections: &Rejections,
-    ) -> Result<Route, Failure> {
-        if let Some(mut route) =
-            self.start().filter(|_| self.series() == Some(point.base.series) && self.begun <= point.time().0)
-        {
-            let names = route.backup.clone()..=point.base.clone();
-            for stored in backups.of(self.series()).into_iter().filter(|stored| names.contains(&stored.name)) {
-                route.extend(backups.store, &stored.name, point.time(), rejections)?;
-            }
-            if route.backup == point.base && self.is_completed_by(&route) {
-                return Ok(route);
-            }
-        }
-        Route::from_base(backups.store, point, with_setup)
     }
 }
 

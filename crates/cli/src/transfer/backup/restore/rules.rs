@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringkv_base::hash_tags::{HashTags, RuleChange};
 use ringkv_base::mutation::{Mutation, is_on};
 
-use super::members::wait_for_members;
+use crate::transfer::backup::members::wait_for_members;
 use crate::transfer::backup::setup::rules_of;
 use crate::transfer::client::{Client, Target};
 use crate::transfer::progress::Warnings;

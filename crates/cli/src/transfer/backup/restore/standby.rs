@@ -7,12 +7,13 @@ use ringkv_base::health::verdict::assess;
 use ringkv_base::rdb::{self, Entry};
 use ringkv_base::timeouts::RESTORE_LEASE;
 
-use super::groups::Group;
 use super::position::{Position, call};
-use super::route::Route;
 use super::{rules, settings};
 use crate::Failure;
 use crate::transfer::backup::increment::Definitions;
+use crate::transfer::backup::moments::groups::Group;
+use crate::transfer::backup::moments::reached::Reached;
+use crate::transfer::backup::moments::route::Route;
 use crate::transfer::backup::names::Name;
 use crate::transfer::backup::report;
 use crate::transfer::client::{Backoff, Client, Target};
@@ -46,7 +47,7 @@ impl Standby {
         }
         let mut position = Position::of(&mut cluster)?;
         let survey = target.survey()?;
-        let was_writing = position.begun > position.applied.map_or(0, |applied| applied.time);
+        let was_writing = position.reached.begun > position.reached.applied.map_or(0, |applied| applied.time);
         if was_writing && assess(&survey).is_none_or(|all| all.rows.iter().any(|row| row.state != NodeState::Alive)) {
             progress::note(format!(
                 "Waiting {RESTORE_LEASE:?}, since a node that does not answer may still have writes of the last restore"
@@ -62,9 +63,7 @@ impl Standby {
 
     /// Notes that the cluster has no file of a backup. One that has served has changed since its last restore.
     pub(super) fn forget_files(&mut self) -> Result<(), Failure> {
-        self.position.applied = None;
-        self.position.backup.clear();
-        self.position.begun = 0;
+        self.position.reached = Reached::default();
         self.note_position()
     }
 
@@ -98,10 +97,10 @@ impl Standby {
     }
 
     fn write(&mut self, route: &Route, warnings: &Warnings) -> Result<(), Failure> {
-        self.position.begun = route.end.time;
+        self.position.reached.begun = route.end.time;
         if route.base.is_some() {
-            self.position.applied = None;
-            self.position.backup = route.backup.to_string();
+            self.position.reached.applied = None;
+            self.position.reached.backup = route.backup.to_string();
             self.position.has_evicted = false;
         }
         self.note_position()?;
@@ -197,7 +196,7 @@ impl Standby {
 
     /// Notes that the cluster has the whole route, for which the nodes sync their logs. False if they may have lost a part of it.
     fn note_end(&mut self, route: &Route) -> Result<bool, Failure> {
-        let end = Position { applied: Some(route.end), backup: route.backup.to_string(), ..self.position.clone() };
+        let end = Position { reached: Reached::after(route), ..self.position.clone() };
         let note = note_of(&end)?;
         let words: Vec<&[u8]> =
             [&b"CAPTURE"[..], b"RESTORE"].into_iter().chain(note.iter().map(Vec::as_slice)).collect();
@@ -241,7 +240,7 @@ fn is_deleted(entry: &Entry) -> bool {
 /// The words behind CAPTURE RESTORE that have the cluster note a position.
 fn note_of(position: &Position) -> Result<Vec<Vec<u8>>, Failure> {
     let json = serde_json::to_vec(position).map_err(failure)?;
-    let time = position.applied.map(|applied| applied.time.to_string().into_bytes());
+    let time = position.reached.applied.map(|applied| applied.time.to_string().into_bytes());
     Ok([b"NOTE".to_vec(), json].into_iter().chain(time).collect())
 }
 

@@ -4,7 +4,7 @@ use ringkv_base::rdb::{self, IndexDefinition};
 
 use super::permissions::{self, FT_ALIASUPDATE, FT_CREATE, FT_DROPINDEX, FUNCTION_RESTORE, KeyPermissions};
 use crate::Failure;
-use crate::transfer::backup::restore::route::Route;
+use crate::transfer::backup::moments::route::Route;
 use crate::transfer::client::Client;
 use crate::transfer::index_size::parse;
 use crate::transfer::loader::Limits;

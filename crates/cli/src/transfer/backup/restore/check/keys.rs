@@ -10,7 +10,7 @@ use ringkv_base::value::{Kind, Value};
 use super::permissions::{self, KeyPermissions, SELECT, Write};
 use crate::Failure;
 use crate::connection::{Reply, Request};
-use crate::transfer::backup::restore::groups::{GROUP_KEYS, Group};
+use crate::transfer::backup::moments::groups::{GROUP_KEYS, Group};
 use crate::transfer::client::Client;
 use crate::transfer::loader::Limits;
 use crate::transfer::progress::{Progress, bar};

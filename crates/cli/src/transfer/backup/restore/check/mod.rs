@@ -8,12 +8,12 @@ mod keys;
 mod permissions;
 
 use super::arguments::Filling;
-use super::groups::Group;
 use super::position::Position;
-use super::route::Route;
 use super::rules;
 use super::settings::{self, Settings};
 use crate::Failure;
+use crate::transfer::backup::moments::groups::Group;
+use crate::transfer::backup::moments::route::Route;
 use crate::transfer::backup::setup::{Setup, rules_of};
 use crate::transfer::client::{Client, Target};
 use crate::transfer::failure;

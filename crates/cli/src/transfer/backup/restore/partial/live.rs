@@ -6,7 +6,7 @@ use ringkv_base::time::UnixMs;
 use super::plan::Key;
 use crate::Failure;
 use crate::connection::{Reply, Request};
-use crate::transfer::backup::restore::pattern::Pattern;
+use crate::transfer::backup::pattern::Pattern;
 use crate::transfer::client::Client;
 use crate::transfer::fingerprint::{Fingerprint, Fingerprints};
 use crate::transfer::progress::{Progress, bar};

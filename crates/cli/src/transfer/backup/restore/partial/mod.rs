@@ -13,10 +13,10 @@ use ringkv_base::rdb::Entry;
 use ringkv_base::time::WallClock;
 
 use super::arguments::Consent;
-use super::groups::Group;
-use super::pattern::Pattern;
-use super::route::Route;
+use crate::transfer::backup::moments::groups::Group;
+use crate::transfer::backup::moments::route::Route;
 use crate::transfer::backup::names::show_time;
+use crate::transfer::backup::pattern::Pattern;
 use crate::transfer::client::Target;
 use crate::transfer::durability::Durability;
 use crate::transfer::fingerprint::Fingerprints;

@@ -10,11 +10,11 @@ use ringkv_base::rdb::{Entry, Item};
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::sort;
 
-use super::pattern::Pattern;
-use super::route::{Checked, Route};
 use crate::Failure;
 use crate::transfer::backup::increment;
+use crate::transfer::backup::moments::route::{Checked, Route};
 use crate::transfer::backup::names::show_time;
+use crate::transfer::backup::pattern::Pattern;
 use crate::transfer::files::Files;
 use crate::transfer::fingerprint::{Fingerprint, Fingerprints};
 use crate::transfer::progress::{Progress, Warnings};

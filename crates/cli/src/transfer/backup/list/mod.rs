@@ -1,18 +1,20 @@
 //! `ringkv restore --list`: a table of moments that is short enough to find a mistake in.
 
+mod changes;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use ringkv_base::time::UnixMs;
 use ringkv_base::util::sort;
 
-use super::changes::{Change, Group, History, KINDS};
-use super::pattern::Pattern;
-use super::points::{Backups, END_OF_TIME, Point};
-use super::route::Route;
+use self::changes::{Change, Group, History, KINDS};
 use crate::Failure;
 use crate::output::aligned;
+use crate::transfer::backup::moments::points::{Backups, END_OF_TIME, Point};
+use crate::transfer::backup::moments::route::Route;
 use crate::transfer::backup::names::{IncrementName, Name, show_time};
+use crate::transfer::backup::pattern::Pattern;
 use crate::transfer::backup::retention::{DAY_MS, total};
 use crate::transfer::backup::store::Store;
 use crate::transfer::progress::{Progress, Warnings};

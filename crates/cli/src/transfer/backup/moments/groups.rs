@@ -10,23 +10,23 @@ use crate::transfer::progress::Warnings;
 use crate::transfer::seen::Seen;
 
 /// Increments are read in groups of about so many keys, each of which takes some 40 bytes of memory.
-pub(super) const GROUP_KEYS: u64 = 4_000_000;
+pub(in crate::transfer::backup) const GROUP_KEYS: u64 = 4_000_000;
 
 /// Files of a route that follow each other.
 #[derive(Clone, Copy)]
-pub(super) struct Group<'a> {
-    pub(super) base: Option<&'a Checked>,
+pub(in crate::transfer::backup) struct Group<'a> {
+    pub(in crate::transfer::backup) base: Option<&'a Checked>,
     increments: &'a [Checked],
 }
 
 impl<'a> Group<'a> {
     /// All files of a route.
-    pub(super) fn whole(route: &'a Route) -> Self {
+    pub(in crate::transfer::backup) fn whole(route: &'a Route) -> Self {
         Self { base: route.base.as_ref(), increments: &route.increments }
     }
 
     /// Its files in groups of [`GROUP_KEYS`], the oldest first.
-    pub(super) fn split(mut self) -> Vec<Self> {
+    pub(in crate::transfer::backup) fn split(mut self) -> Vec<Self> {
         let mut groups = Vec::new();
         while self.base.is_some() || !self.increments.is_empty() {
             let mut sum = 0;
@@ -42,18 +42,18 @@ impl<'a> Group<'a> {
     }
 
     /// How many keys its increments write or delete.
-    pub(super) fn changes(self) -> u64 {
+    pub(in crate::transfer::backup) fn changes(self) -> u64 {
         self.increments.iter().map(|file| file.keys).sum()
     }
 
     /// The same with the keys of its base.
-    pub(super) fn keys(self) -> u64 {
+    pub(in crate::transfer::backup) fn keys(self) -> u64 {
         self.base.map_or(0, |base| base.keys) + self.changes()
     }
 
     /// Visits the newest entry of each key, also of a deleted one, and a large value part by part.
     /// `is_wanted` is asked for every entry, and has to go by its key alone.
-    pub(super) fn for_each_newest(
+    pub(in crate::transfer::backup) fn for_each_newest(
         self,
         is_wanted: &mut dyn FnMut(&Entry) -> bool,
         visit: &mut dyn FnMut(Entry) -> Result<(), Failure>,

@@ -9,32 +9,32 @@ use crate::transfer::backup::store::Store;
 use crate::transfer::failure;
 use crate::transfer::progress::Warnings;
 
-pub(super) const END_OF_TIME: UnixMs = UnixMs(u64::MAX);
+pub(in crate::transfer::backup) const END_OF_TIME: UnixMs = UnixMs(u64::MAX);
 /// A moment that is so much earlier than the wanted time is not what the user expects.
-pub(super) const GAP_MS: u64 = 60_000;
+pub(in crate::transfer::backup) const GAP_MS: u64 = 60_000;
 
 /// A moment that can be restored.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Point {
-    pub(super) base: Name,
+pub(in crate::transfer::backup) struct Point {
+    pub(in crate::transfer::backup) base: Name,
     /// The last increment, unless it is the moment of the base.
-    pub(super) increment: Option<IncrementName>,
+    pub(in crate::transfer::backup) increment: Option<IncrementName>,
 }
 
 impl Point {
-    pub(super) fn time(&self) -> UnixMs {
+    pub(in crate::transfer::backup) fn time(&self) -> UnixMs {
         self.increment.map_or(self.base.time, |increment| increment.time)
     }
 }
 
 /// The whole backups in a store, the oldest first.
-pub(super) struct Backups<'a> {
-    pub(super) store: &'a Store,
-    pub(super) all: Vec<Stored>,
+pub(in crate::transfer::backup) struct Backups<'a> {
+    pub(in crate::transfer::backup) store: &'a Store,
+    pub(in crate::transfer::backup) all: Vec<Stored>,
 }
 
 impl<'a> Backups<'a> {
-    pub(super) fn list(store: &'a Store) -> Result<Self, Failure> {
+    pub(in crate::transfer::backup) fn list(store: &'a Store) -> Result<Self, Failure> {
         let mut all = store.list()?;
         all.retain(Stored::is_whole);
         if all.is_empty() {
@@ -46,7 +46,7 @@ impl<'a> Backups<'a> {
     }
 
     /// The good ones, of one cluster or of all.
-    pub(super) fn of(&self, series: Option<Series>) -> Vec<&Stored> {
+    pub(in crate::transfer::backup) fn of(&self, series: Option<Series>) -> Vec<&Stored> {
         self.all
             .iter()
             .filter(|stored| stored.is_good() && series.is_none_or(|series| stored.name.series == series))
@@ -54,7 +54,11 @@ impl<'a> Backups<'a> {
     }
 
     /// The one with this name, or else as [`Self::of`]. There is at least one.
-    pub(super) fn candidates(&self, name: Option<&str>, series: Option<Series>) -> Result<Vec<&Stored>, Failure> {
+    pub(in crate::transfer::backup) fn candidates(
+        &self,
+        name: Option<&str>,
+        series: Option<Series>,
+    ) -> Result<Vec<&Stored>, Failure> {
         let named = |name| self.all.iter().filter(|stored| stored.name.to_string() == name).collect();
         Some(name.map_or_else(|| self.of(series), named)).filter(|found| !found.is_empty()).ok_or_else(|| {
             let names: Vec<String> = self.all.iter().map(|stored| stored.name.to_string()).collect();
@@ -63,7 +67,7 @@ impl<'a> Backups<'a> {
     }
 
     /// The newest series that has had keys. A cluster that has lost its data begins another one.
-    pub(super) fn newest_series(&self) -> Result<Option<Series>, Failure> {
+    pub(in crate::transfer::backup) fn newest_series(&self) -> Result<Option<Series>, Failure> {
         let good = self.of(None);
         for Stored { name, keys, .. } in good.iter().rev() {
             if keys.as_ref().is_none_or(|keys| total(keys) > 0)
@@ -76,7 +80,11 @@ impl<'a> Backups<'a> {
     }
 
     /// The last moment up to a time of each of these backups that may have the latest one.
-    pub(super) fn last_points(&self, backups: &[&Stored], until: UnixMs) -> Result<Vec<Point>, Failure> {
+    pub(in crate::transfer::backup) fn last_points(
+        &self,
+        backups: &[&Stored],
+        until: UnixMs,
+    ) -> Result<Vec<Point>, Failure> {
         let mut points: Vec<Point> = Vec::new();
         for Stored { name, .. } in backups.iter().rev().filter(|stored| stored.name.time <= until) {
             points.push(Point { base: name.clone(), increment: self.store.last_increment(name, until)? });
@@ -91,7 +99,7 @@ impl<'a> Backups<'a> {
     }
 
     /// The moment for `--name` and `--at`. A standby stays with its `series`.
-    pub(super) fn choose(
+    pub(in crate::transfer::backup) fn choose(
         &self,
         name: Option<&str>,
         at: Option<UnixMs>,

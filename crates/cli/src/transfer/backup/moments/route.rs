@@ -24,7 +24,7 @@ const REJECTION_TIME: Duration = Duration::from_mins(10);
 
 /// The increments that could not be added to a route. A standby remembers them, or it would fetch them with each look at the store.
 #[derive(Default)]
-pub(super) struct Rejections(RefCell<Vec<Rejection>>);
+pub(in crate::transfer::backup) struct Rejections(RefCell<Vec<Rejection>>);
 
 struct Rejection {
     /// The file behind which it was tried.
@@ -56,35 +56,39 @@ impl Contents {
 }
 
 /// A file that is sound.
-pub(super) struct Checked {
-    pub(super) path: PathBuf,
-    pub(super) time: UnixMs,
+pub(in crate::transfer::backup) struct Checked {
+    pub(in crate::transfer::backup) path: PathBuf,
+    pub(in crate::transfer::backup) time: UnixMs,
     /// How many keys it writes or deletes.
-    pub(super) keys: u64,
+    pub(in crate::transfer::backup) keys: u64,
 }
 
-pub(super) struct Route {
+pub(in crate::transfer::backup) struct Route {
     /// With it, the route begins at an empty cluster.
-    pub(super) base: Option<Checked>,
-    pub(super) increments: Vec<Checked>,
+    pub(in crate::transfer::backup) base: Option<Checked>,
+    pub(in crate::transfer::backup) increments: Vec<Checked>,
     /// Those at its end, unless they are the same as at its start.
-    pub(super) definitions: Option<Definitions>,
+    pub(in crate::transfer::backup) definitions: Option<Definitions>,
     /// The last file, and the backup that it belongs to.
-    pub(super) end: FileId,
-    pub(super) backup: Name,
+    pub(in crate::transfer::backup) end: FileId,
+    pub(in crate::transfer::backup) backup: Name,
     /// Why it ends early, if it does.
-    pub(super) obstacle: Option<String>,
+    pub(in crate::transfer::backup) obstacle: Option<String>,
     stages: Vec<Stage>,
 }
 
 impl Route {
     /// A route without files, for a cluster that has the moment of `end`.
-    pub(super) fn at(backup: Name, end: FileId) -> Self {
+    pub(in crate::transfer::backup) fn at(backup: Name, end: FileId) -> Self {
         Self { base: None, increments: Vec::new(), definitions: None, end, backup, obstacle: None, stages: Vec::new() }
     }
 
     /// The route from an empty cluster to `point`.
-    pub(super) fn from_base(store: &Store, point: &Point, with_setup: bool) -> Result<Self, Failure> {
+    pub(in crate::transfer::backup) fn from_base(
+        store: &Store,
+        point: &Point,
+        with_setup: bool,
+    ) -> Result<Self, Failure> {
         let (directory, stage) = store.fetch(&point.base, &[file::NAME, setup::FILE].map(String::from))?;
         let mut route = Self::of_directory(&directory, point.base.clone(), with_setup)?;
         route.stages.extend(stage);
@@ -95,7 +99,11 @@ impl Route {
     }
 
     /// The route that consists of the backup in a directory.
-    pub(super) fn of_directory(directory: &Path, name: Name, with_setup: bool) -> Result<Self, Failure> {
+    pub(in crate::transfer::backup) fn of_directory(
+        directory: &Path,
+        name: Name,
+        with_setup: bool,
+    ) -> Result<Self, Failure> {
         let path = directory.join(file::NAME);
         let (mut progress, mut contents) = (Progress::new(), Contents::default());
         contents.definitions.setup = if with_setup { Setup::load(directory)? } else { None };
@@ -112,12 +120,12 @@ impl Route {
         })
     }
 
-    pub(super) fn time(&self) -> UnixMs {
+    pub(in crate::transfer::backup) fn time(&self) -> UnixMs {
         UnixMs(self.end.time)
     }
 
     /// Adds the later increments of a backup up to a time, as far as they are sound and follow each other.
-    pub(super) fn extend(
+    pub(in crate::transfer::backup) fn extend(
         &mut self,
         store: &Store,
         backup: &Name,
@@ -173,7 +181,12 @@ impl Route {
     }
 
     /// Fails unless it ends at `point`, and no later file up to `at` is known to be missing.
-    pub(super) fn require(&self, store: &Store, point: &Point, at: Option<UnixMs>) -> Result<(), Failure> {
+    pub(in crate::transfer::backup) fn require(
+        &self,
+        store: &Store,
+        point: &Point,
+        at: Option<UnixMs>,
+    ) -> Result<(), Failure> {
         let obstacle = match at {
             _ if self.time() != point.time() => {
                 Some(self.obstacle.clone().unwrap_or_else(|| "files have just been deleted".to_owned()))
