@@ -89,6 +89,23 @@ fn its_files_pass_the_checklist_and_are_private_and_never_overwritten() {
 }
 
 #[test]
+fn a_standby_has_the_authority_and_the_passwords_of_its_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
+    expect(dir, "ringkv init a1 a2 a3", 0, "systemctl");
+    expect(dir, "ringkv init b1 b2 b3 --to standby --standby-of nowhere", 1, "name the directory that");
+    expect(dir, "ringkv init b1 b2 b3 --to standby --standby-of ringkv-cluster", 0, "--follow");
+    expect(dir, "ringkv check --strict --config standby/node/cluster.toml", 0, "cluster.toml: good\n");
+    let [cluster, standby] = ["ringkv-cluster", "standby"].map(|name| {
+        let read = |file| fs::read_to_string(dir.join(name).join(file)).unwrap();
+        let credentials = read("application/url").rsplit_once('@').unwrap().0.to_owned();
+        let password = read("node/cluster.toml").lines().find(|line| line.starts_with("requirepass")).map(String::from);
+        (read("node/ca.crt"), credentials, password.unwrap())
+    });
+    assert_eq!(standby, cluster);
+}
+
+#[test]
 fn its_cluster_serves_behind_its_balancer_and_takes_a_new_host_and_a_new_certificate() {
     require!(Haproxy, RedisCliWithTls);
     let (directory, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(4));

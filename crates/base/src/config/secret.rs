@@ -45,7 +45,7 @@ impl Secret {
         self.0.ends_with(['\n', '\r'])
     }
 
-    /// The secret itself, to be sent to a peer and nowhere else.
+    /// The secret itself, for a peer or a private file, and never for a client or a log.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0

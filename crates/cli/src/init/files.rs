@@ -32,7 +32,8 @@ pub(super) fn cluster(plan: &Plan, founding: &Founding<'_>) -> String {
     let Plan { port, http_port, balancer_password, monitor_password, .. } = plan;
     let Founding { secret, admin_password, app_password, data_directory, maxmemory } = founding;
     // A string of JSON is one of TOML, too.
-    let [directory, maxmemory] = [*data_directory, *maxmemory].map(serde_json::Value::from);
+    let [directory, maxmemory, admin_password] =
+        [*data_directory, *maxmemory, admin_password].map(serde_json::Value::from);
     let head = format!(
         r#"# The same file on every host. Hosts that are added later use it as it is.
 
@@ -47,7 +48,7 @@ dir = {directory}
 maxmemory = {maxmemory}
 maxmemory_clients = "10%"
 # The password of the user `default`, who may do everything.
-requirepass = "{admin_password}"
+requirepass = {admin_password}
 # To its clients, the cluster is one Redis behind a balancer.
 client_view = "single"
 # This is the nodes' own port, so there is no plain one.

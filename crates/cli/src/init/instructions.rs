@@ -14,6 +14,16 @@ fn quoted(path: &Path) -> String {
     crate::output::for_shell([&*path.to_string_lossy()])
 }
 
+pub(super) fn for_standby(directory: &Path) -> String {
+    let config = format!("--config {}/node/cluster.toml", quoted(directory));
+    format!(
+        "5. As a standby, it follows the backups of the other cluster. Start its own backup only after it has taken over:
+     ringkv restore {config} --from BACKUPS --follow
+     ringkv takeover {config} --from BACKUPS
+"
+    )
+}
+
 pub(super) fn after_founding(plan: &Plan, directory: &Path, maxmemory: &str) -> String {
     let dir = quoted(directory);
     let start = |(id, _)| format!("\n     ringkv --config {dir}/node/cluster.toml --node {id} &");

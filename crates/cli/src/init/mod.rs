@@ -2,6 +2,7 @@
 
 mod certificates;
 mod files;
+mod identity;
 mod instructions;
 mod plan;
 
@@ -11,19 +12,15 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{self, Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
-use ring::rand::{SystemRandom, generate};
 use ringkv_base::config::ClusterConfig;
 
 use super::output::{failure, warn};
 use super::{Failure, print};
 use certificates::Authority;
 use files::Founding;
+use identity::{AUTHORITY_KEY, CLUSTER, Identity, PLAN, TRUSTED, URL, random_text, read, unreadable};
 use plan::{Host, Plan, parse_name, parse_tag};
 
-const PLAN: &str = "init.json";
-const AUTHORITY_KEY: &str = "ca.key";
-const CLUSTER: &str = "node/cluster.toml";
-const TRUSTED: &str = "node/ca.crt";
 /// With a number, the directory of a later run.
 const UPDATE: &str = "update-";
 /// A smaller limit was most likely meant in another unit.
@@ -35,7 +32,7 @@ type Files = Vec<(&'static str, String)>;
 /// Arguments of `ringkv init`.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("work").required(true).args(["hosts", "add", "renew"]))]
-#[command(group = ArgGroup::new("later").args(["add", "renew"]).conflicts_with_all(["port", "http_port", "maxmemory", "data_dir"]))]
+#[command(group = ArgGroup::new("later").args(["add", "renew"]).conflicts_with_all(["port", "http_port", "maxmemory", "data_dir", "standby_of"]))]
 pub(crate) struct InitArguments {
     /// The addresses or names of three or more hosts, by which nodes and balancers reach them
     #[arg(value_name = "HOST[=ZONE]", value_parser = Host::parse)]
@@ -46,6 +43,10 @@ pub(crate) struct InitArguments {
     /// Write a new certificate for the cluster in --to
     #[arg(long)]
     renew: bool,
+    /// Prepare a standby for the cluster whose files are in this directory. It gets the same authority and passwords, so
+    /// after a takeover applications need only its address
+    #[arg(long, value_name = "DIR")]
+    standby_of: Option<PathBuf>,
     /// The directory for the files
     #[arg(long, value_name = "DIR", default_value = "ringkv-cluster")]
     to: PathBuf,
@@ -76,20 +77,21 @@ impl InitArguments {
     }
 
     fn found(self) -> Result<String, Failure> {
-        let Self { hosts, to, maxmemory, balancers, tags, port, http_port, data_dir, .. } = self;
+        let Self { hosts, to, maxmemory, balancers, tags, port, http_port, data_dir, standby_of, .. } = self;
         if hosts.len() < 3 {
             return Err(mistake("name at least three hosts, since fewer cannot go on when one fails"));
         }
-        let authority = format!("ringkv authority {}", &random_text()?[..8]);
+        let Identity { authority, certificate: trusted, authority_name, passwords } =
+            standby_of.as_deref().map_or_else(Identity::new, Identity::of_cluster)?;
         let mut plan = Plan {
             hosts,
             port,
             http_port,
             balancers,
             tags: Vec::new(),
-            authority,
-            balancer_password: random_text()?,
-            monitor_password: random_text()?,
+            authority: authority_name,
+            balancer_password: passwords.balancer,
+            monitor_password: passwords.monitor,
         };
         plan.add_tags(tags);
         plan.check().map_err(mistake)?;
@@ -100,8 +102,8 @@ impl InitArguments {
             data_dir.as_deref().or(default).ok_or_else(|| mistake("that path is not UTF-8; add --data-dir"))?;
         let founding = Founding {
             secret: random_text()?,
-            admin_password: random_text()?,
-            app_password: random_text()?,
+            admin_password: passwords.admin,
+            app_password: passwords.app,
             data_directory,
             maxmemory: &maxmemory,
         };
@@ -109,38 +111,29 @@ impl InitArguments {
         if ClusterConfig::parse(&cluster, CLUSTER)?.server.maxmemory < MAXMEMORY_MIN {
             return Err(mistake("--maxmemory is too small; write it with a unit, such as 4gb"));
         }
-        let authority = Authority::new(&plan.authority, None).map_err(failure)?;
-        let trusted = authority.certificate().map_err(failure)?;
         let mut files = files_of(&plan, &authority, cluster, &trusted)?;
         let url = files::url(&plan, &founding.app_password) + "\n";
-        files.extend([(AUTHORITY_KEY, authority.key()), ("application/ca.crt", trusted), ("application/url", url)]);
+        files.extend([(AUTHORITY_KEY, authority.key()), ("application/ca.crt", trusted), (URL, url)]);
         write(&to, &files)?;
-        Ok(instructions::after_founding(&plan, &to, &maxmemory) + &instructions::pools(&plan, &to))
+        let following = standby_of.map(|_| instructions::for_standby(&to)).unwrap_or_default();
+        Ok(instructions::after_founding(&plan, &to, &maxmemory) + &instructions::pools(&plan, &to) + &following)
     }
 
     fn update(self) -> Result<String, Failure> {
-        let unreadable = |path: &Path, error| {
-            failure(format!(
-                "cannot read {}: {error}; give --to the directory that `ringkv init` has written",
-                path.display()
-            ))
-        };
-        let read = |path: PathBuf| fs::read_to_string(&path).map_err(|error| unreadable(&path, error));
         let number = |entry: io::Result<fs::DirEntry>| {
             entry.ok()?.file_name().to_str()?.strip_prefix(UPDATE)?.parse::<u32>().ok()
         };
         let last = fs::read_dir(&self.to).map_err(|error| unreadable(&self.to, error))?.filter_map(number).max();
         let path = last.map_or_else(|| self.to.clone(), |last| self.to.join(format!("{UPDATE}{last}"))).join(PLAN);
-        let mut plan: Plan =
-            serde_json::from_str(&read(path.clone())?).map_err(|error| unreadable(&path, error.into()))?;
+        let mut plan: Plan = serde_json::from_str(&read(&path)?).map_err(|error| unreadable(&path, error))?;
         plan.hosts.extend(self.add);
         plan.balancers.extend(self.balancers);
         plan.add_tags(self.tags);
         plan.check().map_err(mistake)?;
         warn(plan.warnings());
-        let authority = Authority::new(&plan.authority, Some(&read(self.to.join(AUTHORITY_KEY))?));
-        let authority = authority.map_err(|error| unreadable(&self.to.join(AUTHORITY_KEY), io::Error::other(error)))?;
-        let mut files = files_of(&plan, &authority, read(self.to.join(CLUSTER))?, &read(self.to.join(TRUSTED))?)?;
+        let authority = Authority::new(&plan.authority, Some(&read(&self.to.join(AUTHORITY_KEY))?));
+        let authority = authority.map_err(|error| unreadable(&self.to.join(AUTHORITY_KEY), error))?;
+        let mut files = files_of(&plan, &authority, read(&self.to.join(CLUSTER))?, &read(&self.to.join(TRUSTED))?)?;
         files.extend((!self.renew).then(|| ("join.conf", files::join_unit(&plan))));
         let update = self.to.join(format!("{UPDATE}{}", last.unwrap_or(0).saturating_add(1)));
         write(&update, &files)?;
@@ -152,11 +145,6 @@ impl InitArguments {
 
 fn mistake(reason: impl std::fmt::Display) -> Failure {
     Failure::usage_error(format!("ringkv: {reason}"))
-}
-
-fn random_text() -> Result<String, Failure> {
-    let bytes = generate(&SystemRandom::new()).map_err(|_| failure("the system gives no random bytes"))?;
-    Ok(format!("{:032x}", u128::from_le_bytes(bytes.expose())))
 }
 
 /// What each run writes. Each directory has all that one kind of machine needs.
