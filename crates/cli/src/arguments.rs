@@ -20,7 +20,10 @@ use super::simulate::SimulateArguments;
 use super::status::{LoginArguments, StatusArguments};
 use super::tags::TagsArguments;
 use super::top::TopArguments;
-use super::transfer::{BackupArguments, ExportArguments, ImportArguments, RestoreArguments, VerifyArguments};
+use super::transfer::{
+    BackupArguments, ExportArguments, ImportArguments, RestoreArguments, TakeoverArguments, UndoArguments,
+    VerifyArguments,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -155,8 +158,15 @@ pub(crate) enum Command {
     Export(ExportArguments),
     /// Save a running cluster, once or continuously, in a directory or at a remote of rclone
     Backup(BackupArguments),
-    /// Fill an empty cluster from a backup, as it was at any saved time, put only some keys back, or keep a standby up to date
+    /// Fill an empty cluster from a backup, as it was at any saved time, list those times, or keep a standby up to date
     Restore(RestoreArguments),
+    /// Let a standby serve, with the last moment of the backup that it follows
+    Takeover(TakeoverArguments),
+    /// Undo one mistake in some keys from a backup, while the cluster keeps serving
+    #[command(
+        after_help = "Exit codes: 0 all of it is undone, 1 some keys, indexes or libraries are left, or it has failed"
+    )]
+    Undo(UndoArguments),
     /// Print the script that completes these arguments in a shell
     Completions {
         /// The shell.

@@ -146,6 +146,8 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Export(arguments)) => transfer::export(&arguments, config)?,
         Some(Command::Backup(arguments)) => transfer::backup(&arguments, config)?,
         Some(Command::Restore(arguments)) => transfer::restore(&arguments, config)?,
+        Some(Command::Takeover(arguments)) => transfer::takeover(&arguments, config)?,
+        Some(Command::Undo(arguments)) => transfer::undo(&arguments, config)?,
         Some(Command::Top(arguments)) => return arguments.run(config),
         Some(Command::Status(arguments)) => return status::run(&arguments, cli.config.as_deref()),
     }

@@ -154,7 +154,10 @@ fn a_standby_follows_across_a_kill_and_further_bases_and_then_takes_over() {
     follower.wait_for("Applied the user marker");
     backup.interrupt();
     backup.expect(0, "Stored the last moment");
-    Transfer::start(&restore, port).expect(0, "The cluster serves");
+    Transfer::start(&restore, port).expect(1, "use `ringkv takeover`");
+    let takeover = restore.replacen("restore", "takeover", 1);
+    Transfer::start(&takeover, port).expect(0, "The cluster serves");
+    Transfer::start(&takeover, port).expect(1, "has taken over already");
     follower.expect(1, "another restore has taken over");
     assert_eq!(follower.text().matches("Loading ").count(), 1, "{}{}", follower.text(), backup.text());
     bank.audit(port, transfers);
@@ -179,7 +182,7 @@ fn a_standby_loads_a_new_chain_but_not_that_of_a_cluster_that_has_lost_its_data(
     source.kill(0);
     source.spawn(0);
     follower.wait_for("the standby does not follow them");
-    Transfer::start(&restore, standby.ports[0]).expect(0, "with 1 key");
+    Transfer::start(&format!("{restore} --if-new --or-take-over"), standby.ports[0]).expect(0, "with 1 key");
     assert_eq!(ask(standby.ports[0], "GET b").text(), "2");
 }
 
@@ -241,7 +244,7 @@ fn the_first_site_learns_of_a_takeover_and_serves_again_without_a_loss() {
     let backup = begin(&format!("--to {of_first}"), first);
     let mut follower = follow(&of_first, "--if-new", second);
     follower.wait_for("The standby has the moment");
-    Transfer::start(&format!("restore --from {of_first}"), second).expect(0, "The cluster serves");
+    Transfer::start(&format!("takeover --from {of_first}"), second).expect(0, "The cluster serves");
     assert_eq!(follower.exit_code(), Some(1));
     follow(&of_first, "--if-new", second).expect(0, "not made a standby");
     ask(first, "SET stray 1");
@@ -260,9 +263,10 @@ fn the_first_site_learns_of_a_takeover_and_serves_again_without_a_loss() {
         let mut follower = follow(store, "--flush-target", standby);
         follower.wait_for("The standby has the moment");
         assert!(error_of(RawClient::connect(standby).ask(&["GET", "total"])).starts_with("LOADING"));
+        assert!(!ask(standby, "INFO persistence").text().contains("last_backup_age_seconds"));
         assert_eq!(ask(serving, "INCR total"), Reply::Integer(total));
         stop(backup);
-        Transfer::start(&format!("restore --from {store}"), standby).expect(0, "The cluster serves");
+        Transfer::start(&format!("takeover --from {store}"), standby).expect(0, "The cluster serves");
         let replies = run(standby, &["QUORUM READ 2", "GET total", "EXISTS stray"]);
         assert_eq!(replies[1..], [Reply::bulk(&total.to_string()), Reply::Integer(0)]);
         ask(serving, "SET stray 1");

@@ -280,7 +280,7 @@ fn a_standby_keeps_its_moment_while_the_next_one_does_not_fit() {
     follower.wait_for("evicts keys that the backup has");
     backup.interrupt();
     backup.expect(0, "Stored the last moment");
-    standby.tool(&restore).expect(1, "evicted");
+    standby.tool(&restore.replacen("restore", "takeover", 1)).expect(1, "evicted");
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn a_standby_follows_the_rules_also_if_they_change_while_one_of_its_nodes_is_dow
     follower.wait_for("Applied the rule jobs=bull:");
     backup.interrupt();
     backup.expect(0, "Stored the last moment");
-    standby.tool(&restore).expect(0, "Not part of any backup: members and zones");
+    standby.tool(&restore.replacen("restore", "takeover", 1)).expect(0, "Not part of any backup: members and zones");
     assert_eq!(standby.rules(), [source.rules(), vec!["mine=mine:".to_owned()]].concat());
     assert_eq!(ask(standby.port(), "MGET celery bull:a rq:a"), Reply::Array(["1", "2", "3"].map(Reply::bulk).into()));
 }
@@ -314,8 +314,23 @@ fn a_backup_without_rules_leaves_those_of_the_cluster_and_a_cluster_that_cannot_
     site.tool(&format!("restore --from {}", earlier.display())).expect(0, "The cluster serves");
     assert_eq!(site.rules(), ["rq=rq:"]);
     let in_memory = Cluster::start(&Layout { hash_tags: String::new(), ..Layout::of(1) });
-    Transfer::start(&site.back_up(), in_memory.ports[0]).expect_warning("the rule rq=rq: is not restored");
+    let restore = site.back_up();
+    Transfer::start(&restore, in_memory.ports[0]).expect(1, "the rule rq=rq: is not restored");
+    assert_eq!(ask(in_memory.ports[0], "DBSIZE"), ask(site.port(), "DBSIZE"));
+    Transfer::start(&format!("{restore} --flush-target --only-data"), in_memory.ports[0]).expect(0, "serves");
     assert_eq!(ask(in_memory.ports[0], "GET step").text(), "3");
+}
+
+#[test]
+fn two_single_nodes_do_not_displace_each_others_backups() {
+    let (first, second) = (Site::start(1, ""), Site::start(1, ""));
+    first.fill("a:", 1);
+    second.fill("b:", 1);
+    let backup = format!("backup --to {} --keep 1 --max-pause 2000", first.store());
+    for site in [&first, &second, &first, &second] {
+        site.tool(&backup).expect(0, "Wrote and checked");
+    }
+    assert_eq!(fs::read_dir(first.store()).unwrap().count(), 2);
 }
 
 #[test]

@@ -67,6 +67,8 @@ const EXCEPTED_COMMANDS: &[(&str, &[&str])] = &[
     ("it changes no cluster", &["check", "ring", "status", "top", "init", "completions", "man", "help"]),
     ("it only starts a node, and joins or leaves for it", &["pod"]),
     ("it needs a real Redis, and is a client that reads or writes", &["import", "verify", "export"]),
+    ("it is a client that reads files, and sends only transactions and scripts", &["undo"]),
+    ("it ends a restore, which is drawn", &["takeover"]),
     ("it gives up acknowledged writes, and the themes of members draw it", &["recover"]),
     ("it is used only for a change that waits for memory, and the themes of members draw it", &["cancel"]),
 ];

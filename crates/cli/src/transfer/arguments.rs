@@ -195,11 +195,12 @@ impl ServerLogin {
 }
 
 /// The arguments of an export to a running server, which those for a file exclude.
-const FOLLOWING: [&str; 7] =
-    ["follow", "flush_target", "follow_cacert", "follow_cert", "follow_key", "follow_sni", "follow_any_name"];
+const FOLLOWING: [&str; 8] =
+    ["follow", "flush_target", "yes", "follow_cacert", "follow_cert", "follow_key", "follow_sni", "follow_any_name"];
 
 /// Arguments of `ringkv export`.
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct ExportArguments {
     /// 10 is for Redis 7.0 and later and for Valkey. Expiring hash fields need 12 (Redis 7.4 and later) or 80 (Valkey 9).
     /// Redis 5 and 6 need 9, which also lacks functions and the counters behind a group's lag [default: 10, or the newest
@@ -225,6 +226,9 @@ pub(crate) struct ExportArguments {
     /// Delete all keys and functions of that server first, and again whenever the copy has to begin anew
     #[arg(long, requires = "follow")]
     pub(super) flush_target: bool,
+    /// Do not ask on a terminal before --flush-target deletes keys
+    #[arg(long, requires = "flush_target")]
+    pub(super) yes: bool,
     /// The password of --follow, if the URL has none
     #[arg(long, value_name = "PASSWORD", env = "RINGKV_FOLLOW_PASSWORD", hide_env_values = true, value_parser = password)]
     follow_password: Option<Secret>,

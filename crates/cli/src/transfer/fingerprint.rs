@@ -28,6 +28,11 @@ impl Fingerprints {
         earlier.map_or(next, |earlier| Some(NonZeroU64::MIN | self.0.hash_one((earlier, next))))
     }
 
+    /// A number that stands for some parts of a value.
+    pub(super) fn of_parts(&self, parts: impl std::hash::Hash) -> u64 {
+        self.0.hash_one(parts)
+    }
+
     /// A number that stands for a key.
     pub(super) fn of_name(&self, database: u64, name: &[u8]) -> u64 {
         self.0.hash_one((database, name))

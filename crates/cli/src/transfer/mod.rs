@@ -1,4 +1,4 @@
-//! `ringkv import`, `verify`, `export`, `backup` and `restore`: data from Redis into a cluster, and from a cluster into
+//! `ringkv import`, `verify`, `export`, `backup`, `restore`, `takeover` and `undo`: data from Redis into a cluster, and from a cluster into
 //! an RDB file or a running Redis.
 //!
 //! These are ordinary clients, so every key is read and written with a quorum, and the size of the cluster does not
@@ -7,7 +7,9 @@
 mod arguments;
 mod backup;
 mod capture;
+mod cleanup;
 mod client;
+mod consent;
 mod dry_run;
 mod durability;
 mod endpoint;
@@ -23,6 +25,7 @@ mod indexes;
 mod libraries;
 mod live;
 mod loader;
+mod name_list;
 mod nodes;
 mod progress;
 mod room;
@@ -43,8 +46,8 @@ use super::Failure;
 use super::output::failure;
 
 pub(crate) use arguments::{ExportArguments, ImportArguments, VerifyArguments};
-pub(crate) use backup::{BackupArguments, RestoreArguments};
-pub(super) use backup::{backup, restore};
+pub(crate) use backup::{BackupArguments, RestoreArguments, TakeoverArguments, UndoArguments};
+pub(super) use backup::{backup, restore, takeover, undo};
 pub use backup::{chain, command_to_restore_rules};
 pub(super) use export::export;
 pub(super) use import::import;

@@ -152,15 +152,18 @@ pub(super) fn info_fields(server: &Server, now: UnixMs) -> impl Iterator<Item = 
     let was_reported = |key| table.changed_at(key).is_some();
     let is_missing = server.settings.dir.is_some() && !was_reported(STATUS) && !is_restoring(server);
     let if_locked = |value: Option<String>| if has(TOKEN) { value } else { None };
+    // A standby makes no backups, so those of its time as a cluster that served would only fire alerts.
+    let is_standby = table.value(RESTORE).is_some_and(|state| state == STANDBY);
+    let unless_standby = |value: Option<String>| if is_standby { None } else { value };
     let behind_since = time(TIME).or_else(|| time(BEHIND_SINCE));
     let fields = [
         ("backup_missing", flag(is_missing)),
         ("backup_state_kept", flag(was_reported(STATUS) || was_reported(RESTORE))),
-        ("last_backup_status", table.value(STATUS)),
-        ("last_backup_age_seconds", age(time(GOOD_AT))),
-        ("backup_interval_seconds", table.value(INTERVAL)),
-        ("last_backup_shrunk", time(GOOD_AT).and(flag(has(SHRUNK_FROM)))),
-        ("last_backup_shrunk_from", table.value(SHRUNK_FROM)),
+        ("last_backup_status", unless_standby(table.value(STATUS))),
+        ("last_backup_age_seconds", unless_standby(age(time(GOOD_AT)))),
+        ("backup_interval_seconds", unless_standby(table.value(INTERVAL))),
+        ("last_backup_shrunk", unless_standby(time(GOOD_AT).and(flag(has(SHRUNK_FROM))))),
+        ("last_backup_shrunk_from", unless_standby(table.value(SHRUNK_FROM))),
         ("replaced_from_backup", table.value(REPLACED_FROM)),
         ("restore_state", table.value(RESTORE)),
         ("restore_name", table.value(RESTORE_NAME)),

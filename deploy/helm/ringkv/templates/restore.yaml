@@ -25,6 +25,6 @@ metadata:
   {{- include "ringkv.jobMetadata" (list . (printf "-restore-%d" .Release.Revision)) | nindent 2 }}
 spec:
   template:
-    {{- include "ringkv.jobPod" (list . (append $words "--if-new")) | nindent 4 }}
+    {{- include "ringkv.jobPod" (list . (concat $words (list "--if-new" "--or-take-over"))) | nindent 4 }}
 {{- end }}
 {{- end }}

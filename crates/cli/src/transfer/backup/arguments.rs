@@ -1,10 +1,12 @@
-//! The arguments of `ringkv backup`.
+//! The arguments of `ringkv backup`, and those by which other commands name its backups.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 
+use super::store::Store;
+use crate::Failure;
 use crate::transfer::arguments::{ClusterArguments, DEFAULT_PAUSE_MS};
 
 /// Arguments of `ringkv backup`.
@@ -44,4 +46,22 @@ pub(crate) struct BackupArguments {
     pub(super) without_quorum: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArguments,
+}
+
+/// Where the backups are that a command reads.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(super) struct SourceArguments {
+    /// The directory that was given to `backup`
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+    /// The remote that was given to it
+    #[arg(long, value_name = "REMOTE:PATH")]
+    remote: Option<String>,
+}
+
+impl SourceArguments {
+    pub(super) fn store(&self) -> Result<Store, Failure> {
+        Store::new(self.from.as_deref(), self.remote.as_deref())
+    }
 }

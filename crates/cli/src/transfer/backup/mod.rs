@@ -1,6 +1,7 @@
-//! `ringkv backup` and `ringkv restore`. A backup is a directory with one RDB file, which appears whole or not at all.
+//! `ringkv backup`, and the commands that read its backups. A backup is a directory with one RDB file, which appears whole or not at all.
 //!
-//! A continuous backup adds *increments* to it: `continuous/` writes them, and `restore/` applies them.
+//! A continuous backup adds *increments* to it: `continuous/` writes them, and `moments/` reads them for `list/`, `restore/`
+//! and `undo/`.
 
 mod arguments;
 mod continuous;
@@ -10,16 +11,17 @@ mod list;
 mod members;
 mod moments;
 mod names;
-mod pattern;
 mod rclone;
 mod restore;
 mod retention;
 mod scheduled;
+mod selection;
 mod setup;
 mod state;
 mod store;
 mod survivors;
 mod takeover_note;
+mod undo;
 
 use std::fs::File;
 use std::io::Seek;
@@ -37,8 +39,9 @@ use store::Store;
 pub(crate) use arguments::BackupArguments;
 pub use continuous::chain;
 pub use restore::command_to_restore_rules;
-pub(crate) use restore::{RestoreArguments, restore};
+pub(crate) use restore::{RestoreArguments, TakeoverArguments, restore, takeover};
 pub(super) use store::is_note;
+pub(crate) use undo::{UndoArguments, undo};
 
 /// How often a backup begins whose snapshot is lost.
 const ATTEMPTS_MAX: usize = 3;
@@ -50,6 +53,7 @@ pub(crate) fn backup(arguments: &BackupArguments, config: Option<&Path>) -> Resu
             return continuous::run(&arguments.cluster.target(config)?, &store, (every, days), arguments);
         }
         (store, Some(keep)) => {
+            store.clean_up_on_signal()?;
             return scheduled::run(&mut connect(&arguments.cluster, config)?, &store, keep, arguments);
         }
         (Store::Remote(_), None) => unreachable!("--remote requires --keep"),

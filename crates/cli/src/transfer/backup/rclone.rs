@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
 use crate::Failure;
+use crate::transfer::cleanup::RunningChild;
 use crate::transfer::failure;
 
 /// With these flags, a transfer shows its progress.
@@ -58,6 +59,7 @@ pub(super) fn rclone(
     command.envs(LACKS_CONFIG.then_some((CONFIG, "/dev/null")));
     let unusable = |error| failure(format!("cannot run rclone, which --remote needs on the PATH: {error}"));
     let mut child = command.spawn().map_err(unusable)?;
+    let _running = RunningChild::new(&child);
     let mut output = child.stdout.take().expect("it is piped");
     let outcome = read(&mut output);
     io::copy(&mut output, &mut io::sink()).map_err(unusable)?;

@@ -9,6 +9,7 @@ use super::retention::{SharpDrop, Stored, displaced, fuller, to_hold};
 use super::setup::Setup;
 use super::store::{HELD, Stage, Store};
 use super::{BackupArguments, file, info_field, report_backup, takeover_note, write_moment};
+use crate::transfer::capture::Capture;
 use crate::transfer::client::Client;
 use crate::transfer::export::{Moment, Written};
 use crate::transfer::failure;
@@ -50,10 +51,10 @@ fn add(
     let stage = store.stage()?;
     // A wrong target shows before the cluster is read.
     let earlier = store.list()?;
-    let (id, began) = (info_field(cluster, "ring", "cluster_id")?, WallClock::System.now());
+    let (id, began) = (series_id(cluster)?, WallClock::System.now());
     let setup = Setup::read_or_warn(cluster, &Warnings::default())?;
     let written = file::create(stage.path(), setup.as_ref(), |file| write_moment(cluster, arguments.max_pause, file))?;
-    let own = Series::Cluster(id.and_then(|id| id.parse().ok()).unwrap_or(0));
+    let own = Series::Cluster(id);
     let series = match written.summary.keys() {
         _ if written.moment != Moment::AsAsked && !arguments.allow_inconsistent => Series::Inconsistent,
         0 => Series::Empty,
@@ -61,6 +62,19 @@ fn add(
     };
     let name = Name::new(began, series).ok_or_else(|| failure("the clock of this machine is wrong"))?;
     keep_staged(store, &stage, earlier, (name, own), &written, keep).map(|held| (own, held))
+}
+
+/// The id after which the backups are named: that of the cluster, or else that of a single node's directory.
+/// Nodes in memory get 0, since with an id for each of their lives no backup would ever displace another.
+fn series_id(cluster: &mut Client) -> Result<u64, Failure> {
+    if let Some(id) = info_field(cluster, "ring", "cluster_id")?.and_then(|id| id.parse().ok()) {
+        return Ok(id);
+    } else if info_field(cluster, "persistence", "disk_state")?.is_none_or(|state| state == "none") {
+        return Ok(0);
+    }
+    let (capture, id) = Capture::chain(cluster)?;
+    capture.close(cluster);
+    Ok(id)
 }
 
 /// Stores the backup in `stage`, which is of the cluster with the series `own`, and deletes the `earlier` ones that it displaces.

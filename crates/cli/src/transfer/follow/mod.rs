@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::capture::{Capture, CaptureError};
 use super::client::Client;
+use super::consent;
 use super::endpoint::Endpoint;
 use super::progress::{self, Progress, Warnings};
 use super::scan::Scan;
@@ -37,6 +38,9 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns after a signal, once the target has every write.
 pub(super) fn follow(mut cluster: Client, target: &Endpoint, arguments: &ExportArguments) -> Result<(), Failure> {
+    if arguments.flush_target {
+        consent::show_plan(&format!("This deletes all keys and functions at {}.", target.address), arguments.yes)?;
+    }
     let warnings = Warnings::default();
     let mut is_stopping = None;
     loop {
@@ -58,6 +62,9 @@ pub(super) fn follow(mut cluster: Client, target: &Endpoint, arguments: &ExportA
         }
     }
     warnings.repeat();
+    if warnings.is_incomplete() {
+        return Err(failure("the target has every write of the cluster, but lacks what the warnings name"));
+    }
     print("The target has every write of the cluster\n")
 }
 

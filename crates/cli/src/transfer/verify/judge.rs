@@ -1,5 +1,6 @@
 //! Decides whether a key differs, or only seems to because it is being written: plain functions without I/O.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use ringkv_base::time::UnixMs;
@@ -39,9 +40,9 @@ pub(super) enum Difference {
     Changing,
 }
 
-impl Difference {
-    pub(super) fn text(self) -> &'static str {
-        match self {
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
             Self::OnlyAtSource => "only at the source",
             Self::OnlyInCluster => "only in the cluster",
             Self::Unsupported => "cannot be kept whole",
@@ -49,9 +50,11 @@ impl Difference {
             Self::Value => "another value",
             Self::Expiry => "another expiry",
             Self::Changing => "keeps changing",
-        }
+        })
     }
+}
 
+impl Difference {
     fn between(source: Option<State>, cluster: Option<State>, tolerance_ms: u64) -> Option<Self> {
         let (source, cluster) = match (source, cluster) {
             (None, None) => return None,

@@ -5,7 +5,6 @@
 //! the data.
 
 mod judge;
-mod report;
 mod sides;
 
 use std::path::Path;
@@ -19,8 +18,8 @@ use super::summary::keys;
 use super::{VerifyArguments, failure};
 use crate::{Failure, print};
 
-use judge::{Suspect, Verdict};
-use report::Report;
+use super::name_list::NameList;
+use judge::{Difference, Suspect, Verdict};
 use sides::{Side, Sides};
 
 /// With so many suspects, the listing waits until they are judged.
@@ -37,14 +36,19 @@ pub(crate) fn verify(arguments: &VerifyArguments, config: Option<&Path>) -> Resu
     let mut comparison = Comparison {
         sides: Sides::new(sources.servers, target.connect()?)?,
         suspects: Vec::new(),
-        report: Report::new(&arguments.differences),
+        report: NameList::new(&arguments.differences, "--differences"),
         progress: Progress::new(),
     };
     let outcome = comparison.run(&warnings);
     drop(comparison.progress);
     warnings.repeat();
     let compared = outcome?;
-    comparison.report.finish()?;
+    if let Some(mut summary) = comparison.report.finish()? {
+        if comparison.report.has(Difference::Changing) {
+            summary += "\nTo compare the keys that keep changing, stop their writers and verify again.";
+        }
+        return Err(failure(format!("the source and the cluster differ in {summary}")));
+    }
     if warnings.is_incomplete() {
         return Err(failure("no key differs, but not all may have been compared, as the warnings say"));
     }
@@ -55,7 +59,7 @@ struct Comparison<'a> {
     sides: Sides,
     /// The keys that have differed at their first look, in the order of their listing.
     suspects: Vec<Suspect>,
-    report: Report<'a>,
+    report: NameList<'a, Difference>,
     progress: Progress,
 }
 

@@ -14,8 +14,8 @@ use crate::output::aligned;
 use crate::transfer::backup::moments::points::{Backups, END_OF_TIME, Point};
 use crate::transfer::backup::moments::route::Route;
 use crate::transfer::backup::names::{IncrementName, Name, show_time};
-use crate::transfer::backup::pattern::Pattern;
 use crate::transfer::backup::retention::{DAY_MS, total};
+use crate::transfer::backup::selection::{Selection, pattern_for_prefix};
 use crate::transfer::backup::store::Store;
 use crate::transfer::progress::{Progress, Warnings};
 use crate::transfer::{failure, reason_of, with_advice};
@@ -45,6 +45,7 @@ struct Row<'a> {
 }
 
 /// Far more keys of a group have changed in one way than is usual for it.
+#[derive(Clone, Copy)]
 struct Unusual<'r> {
     row: usize,
     kind: usize,
@@ -55,7 +56,7 @@ pub(super) fn text(
     backups: &Backups<'_>,
     name: Option<&str>,
     at: Option<UnixMs>,
-    pattern: Option<Pattern<'_>>,
+    pattern: Option<&Selection>,
 ) -> Result<String, Failure> {
     let mut rows = Vec::new();
     let mut chains = Vec::new();
@@ -141,10 +142,10 @@ fn unusual<'r>(rows: &'r [Row<'_>]) -> Vec<Unusual<'r>> {
             counts.get(middle).copied().unwrap_or(0)
         };
         let unlisted = median(changes().map(|(_, change)| change.other_group_max).collect());
-        let mut by_beginning: HashMap<&[u8], Vec<Unusual<'_>>> = HashMap::new();
+        let mut by_beginning: HashMap<(u64, &[u8]), Vec<Unusual<'_>>> = HashMap::new();
         for (row, change) in changes() {
             for group in &change.groups {
-                by_beginning.entry(&group.beginning).or_default().push(Unusual { row, kind, group });
+                by_beginning.entry((group.database, &group.beginning)).or_default().push(Unusual { row, kind, group });
             }
         }
         for candidates in by_beginning.into_values() {
@@ -153,8 +154,27 @@ fn unusual<'r>(rows: &'r [Row<'_>]) -> Vec<Unusual<'r>> {
                 .extend(candidates.into_iter().filter(|one| one.group.keys > UNUSUAL_KEYS.max(UNUSUAL_FACTOR * usual)));
         }
     }
+    sort::by_key(&mut found, |one| (one.row, one.kind, one.group.database, one.group.beginning.len()));
+    let of_one_change = found.chunk_by(|one, other| {
+        (one.row, one.kind, one.group.database) == (other.row, other.kind, other.group.database)
+    });
+    let mut found: Vec<_> = of_one_change.flat_map(most_telling).collect();
     sort::by_key(&mut found, |one| (Reverse(one.group.keys), one.row, one.kind));
     found
+}
+
+/// Leaves one of the groups that contain each other: the narrower one if it has most of the keys, and else the wider one.
+/// The groups are sorted from wide to narrow.
+fn most_telling<'r>(groups: &[Unusual<'r>]) -> Vec<Unusual<'r>> {
+    let contains = |wide: &Unusual<'_>, narrow: &Unusual<'_>| narrow.group.beginning.starts_with(&wide.group.beginning);
+    let mut kept: Vec<Unusual<'r>> = Vec::new();
+    for (position, one) in groups.iter().enumerate() {
+        let has_most = |narrow: &Unusual<'_>| contains(one, narrow) && 2 * narrow.group.keys > one.group.keys;
+        if !groups[position + 1..].iter().any(has_most) && !kept.iter().any(|wide| contains(wide, one)) {
+            kept.push(*one);
+        }
+    }
+    kept
 }
 
 /// The rows that the table has. With `only_changes`, those around `at` are the nearest ones that have changed a key.
@@ -184,7 +204,8 @@ fn shown(rows: &[Row<'_>], at: Option<UnixMs>, only_changes: bool) -> BTreeSet<u
 /// What is unusual about a row.
 fn remark(row: usize, unusual: &[Unusual<'_>]) -> String {
     let describe = |Unusual { kind, group, .. }: &Unusual<'_>| {
-        format!("{} {} in '{}*'", group.keys, KINDS[*kind], group.prefix.escape_ascii())
+        let database = if group.database == 0 { String::new() } else { format!(" of database {}", group.database) };
+        format!("{} {} in {}{database}", group.keys, KINDS[*kind], pattern_for_prefix(&group.prefix))
     };
     let parts: Vec<String> = unusual.iter().filter(|one| one.row == row).take(KINDS.len()).map(describe).collect();
     if parts.is_empty() { String::new() } else { format!("  <- unusual: {}", parts.join(", ")) }
@@ -225,7 +246,12 @@ mod tests {
 
     /// A row in which so many keys with these prefixes have changed.
     fn row(second: u64, keys: u64, changed: &[(&str, u64)]) -> Row<'static> {
-        let group = |&(prefix, keys): &(&str, u64)| Group { beginning: prefix.into(), prefix: prefix.into(), keys };
+        let group = |&(prefix, keys): &(&str, u64)| Group {
+            database: 0,
+            beginning: prefix.into(),
+            prefix: prefix.into(),
+            keys,
+        };
         let groups = changed.iter().map(group).collect();
         let change = Change { keys: changed.iter().map(|(_, keys)| keys).sum(), groups, other_group_max: 0 };
         Row {
@@ -253,6 +279,16 @@ mod tests {
         let text = table(&rows, None, false);
         assert_eq!(text.matches("<- unusual").count(), 1, "{text}");
         assert!(text.contains("T00:59:59.000Z") && text.contains("9000 changed in 'user:*'"), "{text}");
+    }
+
+    #[test]
+    fn a_mistake_below_a_common_prefix_is_marked_at_its_own_level() {
+        let changed = |second| {
+            let users = if second == 8 { 30_000 } else { 0 };
+            [("shop:", 1000 + users), ("shop:session:", 1000), ("shop:user:", users)]
+        };
+        let rows: Vec<_> = (0..12).map(|second| row(second, 90_000, &changed(second))).collect();
+        assert!(table(&rows, None, false).contains("<- unusual: 30000 changed in 'shop:user:*'\n"));
     }
 
     #[test]

@@ -2,11 +2,9 @@
 
 use ringkv_base::rdb::{Entry, Item};
 
-use super::route::{Checked, Route};
+use super::files::{self, Checked, OpenFile};
+use super::route::Route;
 use crate::Failure;
-use crate::transfer::backup::increment;
-use crate::transfer::files::Files;
-use crate::transfer::progress::Warnings;
 use crate::transfer::seen::Seen;
 
 /// Increments are read in groups of about so many keys, each of which takes some 40 bytes of memory.
@@ -59,21 +57,27 @@ impl<'a> Group<'a> {
         visit: &mut dyn FnMut(Entry) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut seen = Seen::default();
-        for file in self.increments.iter().rev() {
-            increment::read_file(&file.path, &mut |item| {
+        files::for_each(self.increments.iter().rev().chain(self.base), &mut |file| {
+            file.read(&mut |item| {
                 let (Item::Entry(entry) | Item::Part(entry)) = &item else { return Ok(()) };
-                let is_newest = is_wanted(entry) && seen.is_new_item(&item);
+                let is_newest = is_wanted(entry)
+                    && match file.is_base {
+                        true => self.increments.is_empty() || !seen.has(entry.database, &entry.key),
+                        false => seen.is_new_item(&item),
+                    };
                 match item {
                     Item::Entry(entry) | Item::Part(entry) if is_newest => visit(entry),
                     _ => Ok(()),
                 }
-            })?;
-        }
-        let Some(base) = self.base else { return Ok(()) };
-        let is_replaced = |entry: &Entry| !self.increments.is_empty() && seen.has(entry.database, &entry.key);
-        Files::find(&base.path, &Warnings::default())?.for_each_item(&mut |item| match item {
-            Item::Entry(entry) | Item::Part(entry) if is_wanted(&entry) && !is_replaced(&entry) => visit(entry),
-            _ => Ok(()),
+            })
         })
+    }
+
+    /// Visits its files, the oldest first.
+    pub(in crate::transfer::backup) fn for_each_file(
+        self,
+        visit: &mut dyn FnMut(&OpenFile) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        files::for_each(self.base.into_iter().chain(self.increments), visit)
     }
 }

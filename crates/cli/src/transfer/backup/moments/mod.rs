@@ -2,6 +2,7 @@
 //!
 //! Restores, takeovers, lists and undos all read through this module, which knows none of them and asks no cluster.
 
+pub(super) mod files;
 pub(super) mod groups;
 pub(super) mod points;
 pub(super) mod reached;
@@ -35,7 +36,7 @@ impl Routes<'_> {
         if at.is_none()
             && let Some((directory, own_name)) = self.single_backup(name)
         {
-            return Route::of_directory(directory, own_name, self.with_setup);
+            return Route::of_directory((directory.to_owned(), None), own_name, self.with_setup);
         }
         let backups = Backups::list(self.store)?;
         let point = backups.choose(name, at, reached.series(), self.warnings)?;

@@ -98,6 +98,23 @@ impl<'a> Backups<'a> {
         Ok(points)
     }
 
+    /// The time of the first moment of a series that is not before `time`, if one is stored.
+    pub(in crate::transfer::backup) fn first_time_from(
+        &self,
+        series: Series,
+        time: UnixMs,
+    ) -> Result<Option<UnixMs>, Failure> {
+        let all = self.of(Some(series));
+        let (earlier, later) = all.split_at(all.partition_point(|stored| stored.name.time < time));
+        let mut first = later.first().map(|stored| stored.name.time);
+        // A chain goes on while the next base is read, and beside backups that others add.
+        for Point { base, .. } in self.last_points(earlier, time)? {
+            let increments = self.store.increments(&base, time..=first.unwrap_or(END_OF_TIME))?;
+            first = increments.first().map(|increment| increment.time).or(first);
+        }
+        Ok(first)
+    }
+
     /// The moment for `--name` and `--at`. A standby stays with its `series`.
     pub(in crate::transfer::backup) fn choose(
         &self,

@@ -1,19 +1,21 @@
-//! The files that lead to a moment. All are on this machine and checked before any is applied.
+//! The files that lead to a moment. All are checked before any is applied.
 
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use ringkv_base::rdb::Item;
 use ringkv_base::time::UnixMs;
 
+use super::files::{self, Batch, Checked, Fetched};
 use super::points::{GAP_MS, Point};
 use crate::Failure;
 use crate::transfer::backup::file;
 use crate::transfer::backup::increment::{self, Definitions, FileId};
 use crate::transfer::backup::names::{IncrementName, Name, show_time};
 use crate::transfer::backup::setup::{self, Setup};
-use crate::transfer::backup::store::{Stage, Store};
+use crate::transfer::backup::store::Store;
 use crate::transfer::files::Files;
 use crate::transfer::progress::{Progress, Warnings, bar};
 use crate::transfer::summary::{Omissions, keys};
@@ -55,14 +57,6 @@ impl Contents {
     }
 }
 
-/// A file that is sound.
-pub(in crate::transfer::backup) struct Checked {
-    pub(in crate::transfer::backup) path: PathBuf,
-    pub(in crate::transfer::backup) time: UnixMs,
-    /// How many keys it writes or deletes.
-    pub(in crate::transfer::backup) keys: u64,
-}
-
 pub(in crate::transfer::backup) struct Route {
     /// With it, the route begins at an empty cluster.
     pub(in crate::transfer::backup) base: Option<Checked>,
@@ -74,13 +68,12 @@ pub(in crate::transfer::backup) struct Route {
     pub(in crate::transfer::backup) backup: Name,
     /// Why it ends early, if it does.
     pub(in crate::transfer::backup) obstacle: Option<String>,
-    stages: Vec<Stage>,
 }
 
 impl Route {
     /// A route without files, for a cluster that has the moment of `end`.
     pub(in crate::transfer::backup) fn at(backup: Name, end: FileId) -> Self {
-        Self { base: None, increments: Vec::new(), definitions: None, end, backup, obstacle: None, stages: Vec::new() }
+        Self { base: None, increments: Vec::new(), definitions: None, end, backup, obstacle: None }
     }
 
     /// The route from an empty cluster to `point`.
@@ -89,9 +82,8 @@ impl Route {
         point: &Point,
         with_setup: bool,
     ) -> Result<Self, Failure> {
-        let (directory, stage) = store.fetch(&point.base, &[file::NAME, setup::FILE].map(String::from))?;
-        let mut route = Self::of_directory(&directory, point.base.clone(), with_setup)?;
-        route.stages.extend(stage);
+        let fetched = store.fetch(&point.base, &[file::NAME, setup::FILE].map(String::from))?;
+        let mut route = Self::of_directory(fetched, point.base.clone(), with_setup)?;
         if point.increment.is_some() {
             route.extend(store, &point.base, point.time(), &Rejections::default())?;
         }
@@ -99,11 +91,8 @@ impl Route {
     }
 
     /// The route that consists of the backup in a directory.
-    pub(in crate::transfer::backup) fn of_directory(
-        directory: &Path,
-        name: Name,
-        with_setup: bool,
-    ) -> Result<Self, Failure> {
+    pub(super) fn of_directory(fetched: Fetched, name: Name, with_setup: bool) -> Result<Self, Failure> {
+        let (directory, _) = &fetched;
         let path = directory.join(file::NAME);
         let (mut progress, mut contents) = (Progress::new(), Contents::default());
         contents.definitions.setup = if with_setup { Setup::load(directory)? } else { None };
@@ -114,7 +103,13 @@ impl Route {
         let Contents { keys, definitions, .. } = contents;
         let end = FileId::of(&path, name.time)?;
         Ok(Self {
-            base: Some(Checked { path, time: name.time, keys }),
+            base: Some(Checked {
+                batch: Rc::new(Batch::Kept(fetched)),
+                name: file::NAME.to_owned(),
+                id: end,
+                is_base: true,
+                keys,
+            }),
             definitions: Some(definitions),
             ..Self::at(name, end)
         })
@@ -144,39 +139,55 @@ impl Route {
             rejected.swap_remove(position);
             names.truncate(1);
         }
-        let (directory, stage) =
-            store.fetch(backup, &names.iter().map(IncrementName::to_string).collect::<Vec<_>>())?;
-        self.stages.extend(stage);
         let mut progress = Progress::new();
-        for (name, done) in names.iter().zip(0..) {
-            progress.show(|| format!("Checking {} {done} increments", bar(done, names.len() as u64)));
-            if let Err(failure) = self.add(directory.join(name.to_string()), name.time) {
-                let place = store.locate(backup, &name.to_string());
-                let obstacle = format!("{place}: {}", reason_of(&failure));
-                self.obstacle = Some(obstacle.clone());
-                rejected.push(Rejection { after: self.end, place, obstacle, at: Instant::now() });
-                break;
+        let mut done = 0;
+        for (count, is_kept) in files::batches(store, backup, &names)? {
+            let files: Vec<String> = names[done..][..count].iter().map(IncrementName::to_string).collect();
+            let fetched = store.fetch(backup, &files)?;
+            let directory = fetched.0.clone();
+            let batch = Rc::new(match is_kept {
+                true => Batch::Kept(fetched),
+                false => Batch::Dropped { store: store.clone(), backup: backup.clone(), files },
+            });
+            for name in &names[done..][..count] {
+                progress.show(|| format!("Checking {} {done} increments", bar(done as u64, names.len() as u64)));
+                if let Err(failure) = self.add(&batch, &directory, *name) {
+                    let place = store.locate(backup, &name.to_string());
+                    let obstacle = format!("{place}: {}", reason_of(&failure));
+                    self.obstacle = Some(obstacle.clone());
+                    rejected.push(Rejection { after: self.end, place, obstacle, at: Instant::now() });
+                    return Ok(());
+                }
+                self.backup.clone_from(backup);
+                self.obstacle = None;
+                done += 1;
             }
-            self.backup.clone_from(backup);
-            self.obstacle = None;
         }
         Ok(())
     }
 
-    fn add(&mut self, path: PathBuf, time: UnixMs) -> Result<(), Failure> {
+    /// Checks an increment of a batch that is in `directory` now, and adds it.
+    fn add(&mut self, batch: &Rc<Batch>, directory: &Path, name: IncrementName) -> Result<(), Failure> {
+        let path = directory.join(name.to_string());
         let mut contents = Contents::default();
         let header = increment::read_file(&path, &mut |item| contents.add(item))?;
         let Contents { keys, definitions, .. } = contents;
-        if header.time != time.0 {
+        if header.time != name.time.0 {
             return Err(failure("it is of another time than its name says"));
         } else if !header.follows.contains(&self.end) {
             return Err(failure("the file before it is missing, or was replaced"));
         }
-        self.end = FileId::of(&path, time)?;
+        self.end = FileId::of(&path, name.time)?;
         if header.has_definitions {
             self.definitions = Some(Definitions { setup: header.setup, ..definitions });
         }
-        self.increments.push(Checked { path, time, keys });
+        self.increments.push(Checked {
+            batch: Rc::clone(batch),
+            name: name.to_string(),
+            id: self.end,
+            is_base: false,
+            keys,
+        });
         Ok(())
     }
 

@@ -8,16 +8,20 @@ use std::time::{Duration, Instant};
 
 use super::arguments::{Filling, IfUsed};
 use super::check::Check;
+use super::filling::{Earlier, Noted};
 use super::position::Position;
 use super::standby::Standby;
+use crate::transfer::backup::info_field;
 use crate::transfer::backup::moments::points::{Backups, END_OF_TIME, Point};
 use crate::transfer::backup::moments::route::{Rejections, Route};
-use crate::transfer::backup::names::show_time;
+use crate::transfer::backup::names::{Series, show_time};
 use crate::transfer::backup::store::Store;
+use crate::transfer::capture::Capture;
 use crate::transfer::client::{Client, Target};
 use crate::transfer::progress::{self, Progress, Warnings};
 use crate::transfer::signals::watch_signals;
-use crate::transfer::{failure, reason_of, with_advice};
+use crate::transfer::summary::keys;
+use crate::transfer::{consent, failure, reason_of, scan, with_advice};
 use crate::{Failure, print};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -44,9 +48,67 @@ struct Follower<'a> {
     rejections: Rejections,
 }
 
-pub(super) fn run(target: &Target, store: &Store, filling: Filling, is_locked: bool) -> Result<(), Failure> {
+/// Locks a cluster that may become a standby, and keeps it up to date until a signal comes.
+pub(super) fn make_standby(target: &Target, store: &Store, filling: Filling) -> Result<(), Failure> {
+    let mut cluster = target.connect()?;
+    let earlier = Earlier::of(&mut cluster)?;
+    let has_served =
+        !earlier.is_locked && (scan::count_keys(&mut cluster)? > 0 || has_taken_over(&mut cluster, store)?);
+    if has_served && filling.if_used == IfUsed::Skip {
+        return print("The cluster is not made a standby, since it has keys or has taken over\n");
+    }
+    check_may_follow(&mut cluster, store, earlier.noted(), has_served, filling.if_used == IfUsed::Flush)?;
+    if has_served {
+        let present = keys(scan::count_keys(&mut cluster)?);
+        let plan = format!("This deletes {present} at {}, which then serves no clients.", cluster.address());
+        consent::show_plan(&plan, filling.has_agreed)?;
+    }
+    run(target, store, filling, earlier.is_locked)
+}
+
+/// Whether a cluster that serves was restored from these backups.
+fn has_taken_over(cluster: &mut Client, store: &Store) -> Result<bool, Failure> {
+    let former = Position::of(cluster)?.reached.series();
+    Ok(store.list()?.iter().any(|stored| Some(stored.name.series) == former))
+}
+
+/// Whether the newest backup in the store is one of this cluster.
+fn has_own_backup_last(cluster: &mut Client, store: &Store) -> Result<bool, Failure> {
+    let (capture, id) = Capture::chain(cluster)?;
+    capture.close(cluster);
+    Ok(store.list()?.last().is_some_and(|newest| newest.name.series == Series::Cluster(id)))
+}
+
+/// A follower that was forgotten must not lock a cluster that has taken over, even if that is empty for a moment.
+fn check_may_follow(
+    cluster: &mut Client,
+    store: &Store,
+    noted: Noted<'_>,
+    has_served: bool,
+    may_flush: bool,
+) -> Result<(), Failure> {
+    let has_directory = info_field(cluster, "persistence", "disk_state")?.is_some_and(|state| state != "none");
+    let reason = match noted {
+        Noted::Running(_) => "a restore is under way, or was interrupted; let that finish",
+        _ if has_served && !may_flush => {
+            "it has keys, or has taken over from these backups; to delete all that it has, add --flush-target"
+        }
+        _ if has_served && has_own_backup_last(cluster, store)? => {
+            "the newest backup there is its own; name the backups of the cluster that serves now"
+        }
+        _ if has_directory && info_field(cluster, "persistence", "aof_enabled")?.is_some_and(|flag| flag == "0") => {
+            "its nodes would lose increments in a crash; run `ringkv set appendonly=yes`"
+        }
+        _ => return Ok(()),
+    };
+    Err(failure(format!("the cluster cannot be a standby, since {reason}")))
+}
+
+fn run(target: &Target, store: &Store, filling: Filling, is_locked: bool) -> Result<(), Failure> {
     // A wrong store shows before the cluster is locked.
     store.list()?;
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
     let warnings = Warnings::default();
     let with_setup = filling.with_setup;
     let flushes = filling.if_used == IfUsed::Flush;
@@ -57,8 +119,9 @@ pub(super) fn run(target: &Target, store: &Store, filling: Filling, is_locked: b
     if flushes && !is_locked && first.is_none() {
         return Err(failure(format!("{store} has no sound backup yet, so the cluster was not made a standby")));
     }
-    let is_stopping = Arc::new(AtomicBool::new(false));
-    watch_signals(Arc::clone(&is_stopping), "Applying").map_err(failure)?;
+    if is_stopping.load(Ordering::Relaxed) {
+        return print("Stopped before the cluster was changed\n");
+    }
     let mut standby = Standby::lock(target, None, with_setup)?;
     if !is_locked || flushes {
         standby.forget_files()?;
@@ -98,7 +161,7 @@ pub(super) fn run(target: &Target, store: &Store, filling: Filling, is_locked: b
         }
     }
     drop(progress);
-    print("The cluster stays a standby. To make it serve, repeat the command without --follow\n")
+    print("The cluster stays a standby. To make it serve, run `ringkv takeover`\n")
 }
 
 impl Follower<'_> {

@@ -1,6 +1,7 @@
 //! How far a restore has come that has locked a cluster. The cluster keeps that, so any process can go on.
 
 use ringkv_base::hash_tags::HashTags;
+use ringkv_base::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
 use super::rules::OwnTags;
@@ -46,4 +47,9 @@ pub(super) fn call(cluster: &mut Client, words: &[&[u8]]) -> Result<Vec<u8>, Fai
         Reply::Bulk(text) => Ok(text),
         other => Err(cluster.unexpected("CAPTURE RESTORE", &other)),
     }
+}
+
+/// The time of the moment that the cluster got from the last restore that has locked it.
+pub(in crate::transfer::backup) fn restored_time(cluster: &mut Client) -> Result<Option<UnixMs>, Failure> {
+    Ok(Position::of(cluster)?.reached.applied.map(|applied| UnixMs(applied.time)))
 }

@@ -130,7 +130,7 @@ pub(super) fn apply(
     }
     let reason = refusal.unwrap_or_else(|| "the change was cancelled".to_owned());
     for what in &plan.applied {
-        warnings.add(format!("{what} is not restored: {reason}. `ringkv tags` can make up for that"));
+        warnings.add_missing(format!("{what} is not restored: {reason}. `ringkv tags` can make up for that"));
     }
     Ok(false)
 }

@@ -160,7 +160,7 @@ pub(super) fn apply(
         return print("The backup has no users and settings, and no rules for hash tags\n").map(|()| Settings::new());
     };
     let Some((present, mut own)) = Setup::read(cluster)?.zip(own.cloned()) else {
-        warnings.add(format!("no users and settings are restored; for that, the user needs {PERMISSIONS}"));
+        warnings.add_missing(format!("no users and settings are restored; for that, the user needs {PERMISSIONS}"));
         return Ok(Settings::new());
     };
     own.users.extend(cluster.endpoint().access.user.as_ref().map(|name| shown(name.as_bytes())));
@@ -179,7 +179,7 @@ fn end(cluster: &mut Client, Difference { what, remedy }: Difference<'_>, warnin
     match remedy {
         Ok(command) => match cluster.call(0, &command)?.error() {
             None => print(&format!("Applied {what}\n"))?,
-            Some(reason) => warnings.add(format!("{what} is not restored: {reason}")),
+            Some(reason) => warnings.add_missing(format!("{what} is not restored: {reason}")),
         },
         Err(reason) => print(&format!("Left out {what}: {reason}\n"))?,
     }

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use ringkv_base::util::fsync::sync_directory;
 use ringkv_base::util::sort;
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
 
 use super::file::{self, unwritable};
 use super::names::Name;
@@ -21,8 +20,10 @@ use super::rclone::{PROGRESS, ignore, output_of, rclone};
 use super::retention::{KeyCounts, Stored, total};
 use super::setup;
 use crate::Failure;
-use crate::transfer::failure;
+use crate::transfer::cleanup::TemporaryDirectory;
 use crate::transfer::progress::Warnings;
+use crate::transfer::signals::exit_on_signal;
+use crate::transfer::{failure, with_advice};
 
 pub(super) use increments::Sizes;
 
@@ -55,6 +56,7 @@ struct Counted {
 /// A file of a backup, with its size unless the store does not tell.
 type Listed = (Name, &'static str, Option<u64>);
 
+#[derive(Clone)]
 pub(super) enum Store {
     Directory(PathBuf),
     Remote(String),
@@ -67,7 +69,7 @@ pub(super) enum Stage {
         path: PathBuf,
         lock: File,
     },
-    Temporary(TempDir),
+    Temporary(TemporaryDirectory),
 }
 
 impl Stage {
@@ -103,6 +105,14 @@ impl Store {
         };
         // It is not repeated, since it may have credentials.
         Err(Failure::usage_error(format!("ringkv: --remote: {advice}")))
+    }
+
+    /// Makes a signal remove the local copies of a remote's files before it ends the process.
+    pub(super) fn clean_up_on_signal(&self) -> Result<(), Failure> {
+        match self {
+            Self::Directory(_) => Ok(()),
+            Self::Remote(_) => exit_on_signal().map_err(failure),
+        }
     }
 
     /// The backups, the oldest first. All else is left out.
@@ -238,7 +248,8 @@ impl Store {
         if files.len() > FEW_FILES || files.iter().any(|own| own == file::NAME) {
             words.extend(PROGRESS);
         }
-        rclone(&words, &[&self.locate(name, ""), &path.to_string_lossy()], ignore)?;
+        rclone(&words, &[&self.locate(name, ""), &path.to_string_lossy()], ignore)
+            .map_err(|failure| with_advice(failure, "If this machine lacks room, set TMPDIR to a larger disk."))?;
         Ok((path, Some(stage)))
     }
 
@@ -259,8 +270,7 @@ impl fmt::Display for Store {
 }
 
 fn temporary() -> Result<Stage, Failure> {
-    let created = tempfile::Builder::new().prefix("ringkv-").tempdir();
-    created
+    TemporaryDirectory::new()
         .map(Stage::Temporary)
         .map_err(|error| failure(format!("cannot create a temporary directory (TMPDIR): {error}")))
 }
