@@ -39,7 +39,7 @@ fn expiring_fields_go_through_a_backup_and_the_files_of_redis_8_and_valkey_9() {
     assert_imported();
     ask(port, "ACL SETUSER scanning on >secret ~* +@all -sync");
     for (options, header) in
-        [("12", "REDIS0012"), ("80", "VALKEY080"), ("80 --user scanning --password secret", "VALKEY080")]
+        [("12", "REDIS0012"), ("80", "VALKEY080"), ("80 --max-pause 0 --user scanning --password secret", "VALKEY080")]
     {
         let bytes = export(&format!("--rdb-version {options}"), port);
         assert!(bytes.starts_with(header.as_bytes()), "{options}");

@@ -240,9 +240,11 @@ fn an_export_takes_one_pass_and_goes_by_scan_only_for_a_user_without_sync() {
     assert_eq!(ask(copy.port, "DEBUG DIGEST"), ask(redis.port, "DEBUG DIGEST"));
     assert_eq!(["sync", "scan", "dump"].map(|command| calls(port, command)), [1, 0, 0]);
     ask(port, "ACL SETUSER reader on >secret ~* +@all -sync");
-    let copy = Redis::start(Some(&export("--user reader --password secret --stream-format old", port)));
+    let options = "--user reader --password secret --stream-format old";
+    let copy = Redis::start(Some(&export(&format!("{options} --allow-inconsistent"), port)));
     assert_eq!(ask(copy.port, "DEBUG DIGEST"), ask(redis.port, "DEBUG DIGEST"));
     assert_eq!(calls(port, "dump"), 5547);
+    Transfer::start(&format!("export {options}"), port).expect(1, "its keys are from different moments");
 }
 
 #[test]

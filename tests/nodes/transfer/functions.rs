@@ -31,7 +31,7 @@ fn libraries_go_into_a_cluster_and_back_by_file() {
     import(&file, "--replace", &cluster).expect(0, "and 2 function libraries");
 
     ask(port, "ACL SETUSER scanning on >secret ~* +@all -sync");
-    for options in ["", "--user scanning --password secret"] {
+    for options in ["", "--max-pause 0 --user scanning --password secret"] {
         let back = Redis::start(Some(&export(options, cluster.ports[1])));
         assert_eq!([call(back.port, "f"), call(back.port, "g")], [1, 2].map(Reply::Integer), "{options}");
     }

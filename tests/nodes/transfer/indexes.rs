@@ -41,7 +41,7 @@ fn redis_reads_an_export_that_has_indexes() {
     let (source, directory) = (with_index(1), tempfile::tempdir().unwrap());
     ask(source.ports[0], "ACL SETUSER scanning on >secret ~* +@all -sync");
     // A user without SYNC gets the definitions from FT.INFO, which has no aliases.
-    for (options, name) in [("", "stock"), ("--user scanning --password secret", "items")] {
+    for (options, name) in [("", "stock"), ("--max-pause 0 --user scanning --password secret", "items")] {
         let (file, target) = (export(options, source.ports[0]), Cluster::start(&Layout::of(1)));
         assert_eq!(ask(Redis::start(Some(&file)).port, "DBSIZE"), Reply::Integer(2));
         std::fs::write(directory.path().join("dump.rdb"), file).unwrap();
@@ -51,12 +51,12 @@ fn redis_reads_an_export_that_has_indexes() {
 }
 
 #[test]
-fn an_export_that_follows_warns_if_its_target_has_no_search() {
+fn an_export_that_follows_fails_at_its_end_if_its_target_has_no_search() {
     require!(Redis7);
     let (source, target) = (with_index(1), Redis::start(None));
     let mut export = super::follow::follow(target.port, "", &source);
     export.wait_for("Following the cluster");
     export.interrupt();
-    export.expect_warning("search indexes");
+    export.expect(1, "without their search indexes");
     assert_eq!(ask(target.port, "DBSIZE"), Reply::Integer(2));
 }

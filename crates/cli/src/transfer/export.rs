@@ -53,8 +53,6 @@ pub(super) struct Written {
 pub(super) enum Moment {
     /// They are, or that was not asked for.
     AsAsked,
-    /// The user may not have a snapshot.
-    Forbidden,
     Missed,
 }
 
@@ -63,7 +61,8 @@ impl Written {
     pub(super) fn check(&self, allows_inconsistent: bool) -> Result<(), Failure> {
         if self.moment == Moment::Missed && !allows_inconsistent {
             return Err(failure(
-                "the file is kept, but its keys are from different moments. Try again, or add --allow-inconsistent.",
+                "the file is kept, but its keys are from different moments. Mend what the warning names and try again, \
+                 or add --allow-inconsistent.",
             ));
         }
         Ok(())
@@ -134,13 +133,12 @@ fn read(
 ) -> Result<Moment, CaptureError> {
     let mut moment = Moment::AsAsked;
     if pause_ms_max > 0 {
-        let reason;
-        (reason, moment) = match scan.read_moment(pause_ms_max, export) {
-            Err(CaptureError::Forbidden(reason)) => (reason, Moment::Forbidden),
-            Err(CaptureError::Refused(reason)) => (reason, Moment::Missed),
-            Err(CaptureError::Lost(reason)) if is_last => (reason, Moment::Missed),
+        let reason = match scan.read_moment(pause_ms_max, export) {
+            Err(CaptureError::Forbidden(reason) | CaptureError::Refused(reason)) => reason,
+            Err(CaptureError::Lost(reason)) if is_last => reason,
             outcome => return outcome.map(|()| moment),
         };
+        moment = Moment::Missed;
         warnings.add(format!("the file is not of one moment, so it may have parts of transactions ({reason})"));
     }
     scan.read_cluster(&mut |item| export(Exported::Item(item)))?;

@@ -227,10 +227,11 @@ impl Destination {
         }
         if indexes::has_search(&mut self.server)? {
             for refused in indexes::mirror(&mut self.server, wanted, &mut self.indexes)? {
-                self.warnings.add(format!("the target refuses {refused}"));
+                self.warnings.add_missing(format!("the target refuses {refused}"));
             }
         } else {
-            self.warnings.add("the target has no module for Search, so it gets the keys without their search indexes");
+            self.warnings
+                .add_missing("the target has no module for Search, so it gets the keys without their search indexes");
             self.indexes = wanted.into_iter().map(|index| (index.name.clone(), index)).collect();
         }
         Ok(true)
