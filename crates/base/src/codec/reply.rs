@@ -160,7 +160,7 @@ pub fn double(out: &mut Vec<u8>, protocol: Protocol, number: f64) {
     double_as_text(out, protocol, &double_text(number));
 }
 
-/// The same for a number that is given by its digits.
+/// Writes a double that is given by its digits.
 pub fn double_as_text(out: &mut Vec<u8>, protocol: Protocol, text: &str) {
     match protocol {
         Protocol::Resp2 => bulk(out, text.as_bytes()),

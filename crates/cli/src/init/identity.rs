@@ -22,7 +22,7 @@ pub(super) const URL: &str = "application/url";
 pub(super) struct Identity {
     pub(super) authority: Authority,
     pub(super) authority_name: String,
-    /// That of the authority.
+    /// The certificate of the authority.
     pub(super) certificate: String,
     pub(super) passwords: Passwords,
 }
@@ -43,7 +43,7 @@ impl Identity {
         Ok(Self { certificate: authority.certificate().map_err(failure)?, authority, authority_name, passwords })
     }
 
-    /// That of the cluster for which `ringkv init` has written this directory.
+    /// Reads the identity of the cluster for which `ringkv init` has written this directory.
     pub(super) fn of_cluster(directory: &Path) -> Result<Self, Failure> {
         let [plan, key, cluster, url] = [PLAN, AUTHORITY_KEY, CLUSTER, URL].map(|name| directory.join(name));
         let Plan { authority: authority_name, balancer_password: balancer, monitor_password: monitor, .. } =
