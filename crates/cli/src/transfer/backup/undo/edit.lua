@@ -1,15 +1,12 @@
--- Edits members of a hash, a set or a sorted set, each only if it still has the state that the undo has found.
+-- Edits members of hashes, sets and sorted sets, each only if it still has the state that the undo has found.
 --
--- ARGV has the key's type, its found and its wanted expiry, and then four words for each member: its name, its found and
--- its wanted value, and the option for the expiry of a field. A value is empty if the member is missing, and otherwise
--- begins with a sign that is dropped. The reply is 1 if all was as it was found.
+-- For each key, ARGV has its type, its found and its wanted expiry, and the number of its edits. An edit is four words:
+-- the member's name, its found and its wanted value, and the option for the expiry of a field. A value is empty if the
+-- member is missing, and otherwise begins with a sign that is dropped. The reply has 1 for each key that was as found.
 
-local key, kind, found_expiry, wanted_expiry = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
-if redis.call("TYPE", key).ok ~= kind then
-  return 0
-end
+local REMOVALS = { hash = "HDEL", set = "SREM", zset = "ZREM" }
 
-local function has(name, expected)
+local function has(key, kind, name, expected)
   local value
   if kind == "hash" then
     value = redis.call("HGET", key, name)
@@ -24,7 +21,7 @@ local function has(name, expected)
   return value == expected:sub(2) or kind == "zset" and tonumber(value) == tonumber(expected:sub(2))
 end
 
-local function put(name, value, expiry)
+local function put(key, kind, name, value, expiry)
   if kind == "set" then
     redis.call("SADD", key, name)
   elseif kind == "zset" then
@@ -38,26 +35,42 @@ local function put(name, value, expiry)
   end
 end
 
-local removal = { hash = "HDEL", set = "SREM", zset = "ZREM" }
-local is_done = 1
-for at = 4, #ARGV, 4 do
-  local name, found, wanted, expiry = unpack(ARGV, at, at + 3)
-  if not has(name, found) then
-    is_done = 0
-  elseif wanted == "" then
-    redis.call(removal[kind], key, name)
-  else
-    put(name, wanted:sub(2), expiry)
+-- Applies the words of ARGV from `first` to `last` to one key. Returns 1 if all was as it was found.
+local function edit(key, first, last)
+  local kind, found_expiry, wanted_expiry = unpack(ARGV, first, first + 2)
+  if redis.call("TYPE", key).ok ~= kind then
+    return 0
   end
+
+  local is_done = 1
+  for at = first + 4, last, 4 do
+    local name, found, wanted, expiry = unpack(ARGV, at, at + 3)
+    if not has(key, kind, name, found) then
+      is_done = 0
+    elseif wanted == "" then
+      redis.call(REMOVALS[kind], key, name)
+    else
+      put(key, kind, name, wanted:sub(2), expiry)
+    end
+  end
+
+  if found_expiry == wanted_expiry then
+    return is_done
+  elseif redis.call("PEXPIRETIME", key) ~= tonumber(found_expiry) then
+    return 0
+  elseif wanted_expiry == "-1" then
+    redis.call("PERSIST", key)
+  else
+    redis.call("PEXPIREAT", key, wanted_expiry)
+  end
+  return is_done
 end
 
-if found_expiry == wanted_expiry then
-  return is_done
-elseif redis.call("PEXPIRETIME", key) ~= tonumber(found_expiry) then
-  return 0
-elseif wanted_expiry == "-1" then
-  redis.call("PERSIST", key)
-else
-  redis.call("PEXPIREAT", key, wanted_expiry)
+local results = {}
+local first = 1
+for index, key in ipairs(KEYS) do
+  local last = first + 3 + 4 * ARGV[first + 3]
+  results[index] = edit(key, first, last)
+  first = last + 1
 end
-return is_done
+return results

@@ -8,7 +8,7 @@
 //! | `changes.rs`, `spool.rs` | the keys that have changed between two moments, with both values |
 //! | `rule.rs`, `decision.rs`, `members.rs` | what becomes of a key, as plain functions of its three states |
 //! | `plan.rs`, `live.rs` | these decisions for the present cluster |
-//! | `writer.rs`, `edit.lua` | the writes, each of which checks the state that it was decided by |
+//! | `writer.rs`, `script.rs`, `edit.lua` | the writes, each of which checks the state that it was decided by |
 
 mod arguments;
 mod changes;
@@ -17,6 +17,7 @@ mod live;
 mod members;
 mod plan;
 mod rule;
+mod script;
 mod spool;
 mod writer;
 

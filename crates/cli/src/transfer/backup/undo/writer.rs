@@ -5,21 +5,18 @@
 //! outcome is unknown may simply be repeated: the next one finds the keys written, and a late one finds them changed.
 
 use ringkv_base::rdb;
-use ringkv_base::time::{UnixMs, WallClock};
+use ringkv_base::time::WallClock;
 
-use super::decision::{Decision, Edit, Judge, Remainder, Write};
+use super::decision::{Decision, Judge, Remainder, Write};
 use super::live::{Key, content_in, request_for};
-use super::members::Member;
 use super::plan::Task;
+use super::script::{self, Calls, Collection};
 use super::spool::Spool;
 use crate::Failure;
 use crate::connection::{Reply, Request};
 use crate::transfer::client::{Backoff, Client};
 use crate::transfer::failure;
 
-const EDIT_SCRIPT: &[u8] = include_bytes!("edit.lua");
-/// Other clients of a collection wait for a script, which therefore edits at most so many members.
-const EDITS_PER_SCRIPT: usize = 256;
 /// A key that others keep writing is left alone after so many attempts on its own.
 const ATTEMPTS_MAX: usize = 32;
 
@@ -53,7 +50,8 @@ impl From<Failure> for Setback {
 }
 
 impl Writer<'_> {
-    /// Writes keys of one database. After a conflict it writes each half on its own, so that one busy key holds up no others.
+    /// Writes keys of one database. After a conflict it writes each half on its own, so that one busy key holds up no
+    /// others.
     pub(super) fn write(&mut self, mut tasks: Vec<&Task>) -> Result<(), Failure> {
         let mut backoff = Backoff::new(self.cluster.retry_period());
         let mut conflicts = 0;
@@ -133,35 +131,31 @@ impl Writer<'_> {
         transaction.and(&[b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"])
     }
 
-    /// Runs the scripts of all decisions about members. Returns the positions of the keys that were not as they were found.
+    /// Runs the scripts of all decisions about members. Returns the positions of the keys that were not as they were
+    /// found.
     fn edit_members(&mut self, database: u64, tasks: &[&Task], decisions: &[Decision]) -> Result<Vec<usize>, Setback> {
-        if !decisions.iter().any(|decision| matches!(decision.write, Some(Write::Members { .. }))) {
-            return Ok(Vec::new());
-        }
-        let loaded = self.send(database, &[Request::new(&[b"SCRIPT", b"LOAD", EDIT_SCRIPT])])?;
-        let digest = loaded[0][0].text().unwrap_or_default().as_bytes();
-        let mut positions = Vec::new();
-        let mut scripts = Vec::new();
+        let mut calls = Calls::default();
         for (position, ((key, _), decision)) in tasks.iter().zip(decisions).enumerate() {
-            let Some(Write::Members { type_name, edits, expiries }) = &decision.write else { continue };
-            // A collection that loses its last member is deleted with its expiry, so the removals come last.
-            let mut edits: Vec<&Edit> = edits.iter().collect();
-            edits.sort_by_key(|edit| edit.wanted.is_none());
-            for part in 0..edits.len().div_ceil(EDITS_PER_SCRIPT).max(1) {
-                let mut words =
-                    [b"EVALSHA", digest, b"1", &key.name, type_name.as_bytes()].map(<[u8]>::to_vec).to_vec();
-                words.extend(if part == 0 { *expiries } else { [None; 2] }.map(expiry_word));
-                words.extend(
-                    edits.iter().skip(part * EDITS_PER_SCRIPT).take(EDITS_PER_SCRIPT).flat_map(|edit| edit_words(edit)),
-                );
-                scripts.push(Request::new(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()));
-                positions.push(position);
+            if let Some(Write::Members { type_name, edits, expiries }) = &decision.write {
+                calls.add(position, &Collection { name: &key.name, type_name, edits, expiries: *expiries });
             }
         }
-        let replies = self.send(database, &scripts)?;
-        let failed =
-            positions.into_iter().zip(replies).filter(|(_, replies)| !matches!(replies[..], [Reply::Integer(1)]));
-        Ok(failed.map(|(position, _)| position).collect())
+        if calls.0.is_empty() {
+            return Ok(Vec::new());
+        }
+        let loaded = self.send(database, &[Request::new(&[b"SCRIPT", b"LOAD", script::SOURCE])])?;
+        let digest = loaded[0][0].text().unwrap_or_default().as_bytes();
+        let requests: Vec<_> = calls.0.iter().map(|call| call.request(digest)).collect();
+
+        let mut unedited = Vec::new();
+        for (call, replies) in calls.0.iter().zip(self.send(database, &requests)?) {
+            let [Reply::Array(results)] = &replies[..] else {
+                return Err(failure(format!("cannot put keys back: {}", replies[0].problem())).into());
+            };
+            let failed = call.positions.iter().zip(results).filter(|(_, result)| !matches!(result, Reply::Integer(1)));
+            unedited.extend(failed.map(|(position, _)| position));
+        }
+        Ok(unedited)
     }
 
     /// The replies to requests that are sent once, if none is an error.
@@ -183,21 +177,4 @@ impl Writer<'_> {
         self.cluster.change_node();
         Err(Setback::Fault(reason))
     }
-}
-
-/// An expiry as PEXPIRETIME has it.
-fn expiry_word(expires_at: Option<UnixMs>) -> Vec<u8> {
-    expires_at.map_or_else(|| b"-1".to_vec(), |time| time.0.to_string().into_bytes())
-}
-
-/// The four arguments of the script for one member.
-fn edit_words(Edit { name, found, wanted }: &Edit) -> [Vec<u8>; 4] {
-    let value =
-        |member: &Option<Member<'_>>| member.as_ref().map_or_else(Vec::new, |it| [b"=", &it.value[..]].concat());
-    let expiry = match wanted.as_ref().and_then(|member| member.expires_at) {
-        None => Vec::new(),
-        kept if kept == found.as_ref().and_then(|member| member.expires_at) => b"KEEPTTL".to_vec(),
-        time => expiry_word(time),
-    };
-    [name.clone(), value(found), value(wanted), expiry]
 }
