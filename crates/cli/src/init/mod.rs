@@ -1,4 +1,5 @@
-//! `ringkv init`: writes all files of a cluster for production. Each run makes one new directory, which appears whole or not at all.
+//! `ringkv init`: writes all files of a cluster for production. Each run makes one new directory, which appears whole
+//! or not at all.
 
 mod certificates;
 mod files;
@@ -43,8 +44,8 @@ pub(crate) struct InitArguments {
     /// Write a new certificate for the cluster in --to
     #[arg(long)]
     renew: bool,
-    /// Prepare a standby for the cluster whose files are in this directory. It gets the same authority and passwords, so
-    /// after a takeover applications need only its address
+    /// Prepare a standby for the cluster whose files are in this directory. It gets the same authority and passwords,
+    /// so after a takeover applications need only its address
     #[arg(long, value_name = "DIR")]
     standby_of: Option<PathBuf>,
     /// The directory for the files
@@ -53,11 +54,12 @@ pub(crate) struct InitArguments {
     /// The memory for the keys of each node: at most 70 % of that of a host
     #[arg(long, value_name = "BYTES", default_value = "1gb")]
     maxmemory: String,
-    /// A name or an address by which applications reach the balancer; may be repeated. It listens on IPv6 only if one is
-    /// such an address [default: each application has its own, at 127.0.0.1]
+    /// A name or an address by which applications reach the balancer; may be repeated. It listens on IPv6 only if one
+    /// is such an address [default: each application has its own, at 127.0.0.1]
     #[arg(long = "balancer", value_name = "HOST", value_parser = parse_name)]
     balancers: Vec<String>,
-    /// The tag of a rule of `ringkv tags`. The balancer gets a further port that leads only to the nodes with its keys; may be repeated
+    /// The tag of a rule of `ringkv tags`. The balancer gets a further port that leads only to the nodes with its keys;
+    /// may be repeated
     #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag)]
     tags: Vec<String>,
     /// The port of the nodes. The balancer has the next one

@@ -5,7 +5,8 @@ use std::io::{self, BufRead, IsTerminal};
 use super::{failure, progress, with_advice};
 use crate::Failure;
 
-/// Shows a plan, and asks on a terminal unless the user `has_agreed`. In a script, the flag that asks for the plan is enough.
+/// Shows a plan, and asks on a terminal unless the user `has_agreed`. In a script, the flag that asks for the plan is
+/// enough.
 pub(super) fn show_plan(plan: &str, has_agreed: bool) -> Result<(), Failure> {
     progress::note(plan);
     if has_agreed || !io::stdin().is_terminal() { Ok(()) } else { ask("Go on?") }

@@ -115,7 +115,7 @@ impl Stream<'_> {
     /// Makes an entry pending without a consumer, behind the entries that were released before it.
     pub fn release(&mut self, group: Group, id: StreamId, deliveries: u64) {
         // The holder's time is the last turn that it has given out.
-        let last_turn = self.consumer_times(group, HOLDER).filter(|_| self.has_released(group));
+        let last_turn = if self.has_released(group) { self.consumer_times(group, HOLDER) } else { None };
         let turn = UnixMs(last_turn.map_or(0, |times| times.seen_at.0 + 1));
         let consumer = self.put_consumer(group, HOLDER, ConsumerTimes::active(turn));
         self.put_pending(Pending { id, consumer, delivered_at: turn, deliveries });

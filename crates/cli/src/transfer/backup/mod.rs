@@ -1,7 +1,8 @@
-//! `ringkv backup`, and the commands that read its backups. A backup is a directory with one RDB file, which appears whole or not at all.
+//! `ringkv backup`, and the commands that read its backups. A backup is a directory with one RDB file, which appears
+//! whole or not at all.
 //!
-//! A continuous backup adds *increments* to it: `continuous/` writes them, and `moments/` reads them for `list/`, `restore/`
-//! and `undo/`.
+//! A continuous backup adds *increments* to it: `continuous/` writes them, and `moments/` reads them for `list/`,
+//! `restore/` and `undo/`.
 
 mod arguments;
 mod continuous;

@@ -157,7 +157,8 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
 /// Has a message published after the earlier commands of its batch, without ending the batch.
 fn queue_message(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     let Context { server, request, .. } = *context;
-    // A subscriber gets its own message right after the reply. A single copy is updated at once, and its events would come first.
+    // A subscriber gets its own message right after the reply. A single copy is updated at once, and its events would
+    // come first.
     let is_subscriber = context.state.subscriber.as_ref().is_some_and(|subscriber| subscriber.counts().any());
     if is_subscriber
         || server.replica.topology.is_unreplicated()

@@ -25,7 +25,8 @@ const NEIGHBOURS: usize = 15;
 /// So many of the largest drops are shown, and so many of the largest unusual changes, each with the moment before it.
 const DROPS: usize = 5;
 const UNUSUAL_CHANGES: usize = 10;
-/// A change of a group of keys is unusual if it has more keys than this, and so many times those of that group in the median moment.
+/// A change of a group of keys is unusual if it has more keys than this, and so many times those of that group in the
+/// median moment.
 const UNUSUAL_KEYS: u64 = 100;
 const UNUSUAL_FACTOR: u64 = 5;
 
@@ -130,7 +131,8 @@ fn change(rows: &[Row<'_>], index: usize) -> Option<i64> {
     rows[index].keys?.checked_signed_diff(rows[index.checked_sub(1)?].keys?)
 }
 
-/// The unusual changes, the largest first. Each group is compared with itself, since busy keys would hide a change of others.
+/// The unusual changes, the largest first. Each group is compared with itself, since busy keys would hide a change of
+/// others.
 fn unusual<'r>(rows: &'r [Row<'_>]) -> Vec<Unusual<'r>> {
     let mut found = Vec::new();
     for kind in 0..KINDS.len() {
@@ -163,8 +165,8 @@ fn unusual<'r>(rows: &'r [Row<'_>]) -> Vec<Unusual<'r>> {
     found
 }
 
-/// Leaves one of the groups that contain each other: the narrower one if it has most of the keys, and else the wider one.
-/// The groups are sorted from wide to narrow.
+/// Leaves one of the groups that contain each other: the narrower one if it has most of the keys, and else the wider
+/// one. The groups are sorted from wide to narrow.
 fn most_telling<'r>(groups: &[Unusual<'r>]) -> Vec<Unusual<'r>> {
     let contains = |wide: &Unusual<'_>, narrow: &Unusual<'_>| narrow.group.beginning.starts_with(&wide.group.beginning);
     let mut kept: Vec<Unusual<'r>> = Vec::new();

@@ -47,8 +47,9 @@ impl Reached {
         with_setup: bool,
         rejections: &Rejections,
     ) -> Result<Route, Failure> {
-        if let Some(mut route) =
-            self.start().filter(|_| self.series() == Some(point.base.series) && self.begun <= point.time().0)
+        if self.series() == Some(point.base.series)
+            && self.begun <= point.time().0
+            && let Some(mut route) = self.start()
         {
             let names = route.backup.clone()..=point.base.clone();
             for stored in backups.of(self.series()).into_iter().filter(|stored| names.contains(&stored.name)) {

@@ -179,7 +179,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has loaded a base.
+    /// Writes a route under the lock, and lets the cluster serve. Returns whether it has evicted keys since it has
+    /// loaded a base.
     fn replace(
         &self,
         mut standby: Standby,

@@ -1,7 +1,7 @@
 //! Finds the chosen keys that have changed between two moments, and how many usually do.
 //!
-//! A first pass over the backup keeps a fingerprint of each chosen key. Only the values of the keys that turn out to have
-//! changed are kept, in the spool.
+//! A first pass over the backup keeps a fingerprint of each chosen key. Only the values of the keys that turn out to
+//! have changed are kept, in the spool.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

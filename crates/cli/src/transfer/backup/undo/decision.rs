@@ -95,7 +95,10 @@ impl Judge {
         let Some(live) = live else { return self.decide_missing(before, after, now) };
         let kind = live.value.as_ref().kind();
         let has_one_kind = before.into_iter().chain(after).all(|content| content.value.as_ref().kind() == kind);
-        if let Some(members) = Members::open(live.value.as_ref()).filter(|_| has_one_kind && !self.writes_copies) {
+        if has_one_kind
+            && !self.writes_copies
+            && let Some(members) = Members::open(live.value.as_ref())
+        {
             return self.decide_members([before, after], (live, &members), now);
         } else if !self.fields.is_empty() && !self.writes_copies {
             return Decision::left(Remainder::WrittenLater);
@@ -108,7 +111,7 @@ impl Judge {
         match rule::undo(before.map(print), after.map(print), Some(&live_print), now) {
             Step::Put(State { value, expires_at }) => {
                 // If only the expiry is wrong, a stream keeps the present times of its consumers.
-                let source = before.filter(|_| value != live_print.value).unwrap_or(live);
+                let source = if value == live_print.value { live } else { before.unwrap_or(live) };
                 Decision::of(Write::Put(State { value: source.value.clone(), expires_at }))
             }
             Step::Delete => Decision::of(Write::Delete),

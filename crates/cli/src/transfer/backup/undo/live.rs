@@ -65,7 +65,8 @@ pub(super) fn for_each_name(target: &Target, selection: &Selection, visit: &mut 
     Ok(())
 }
 
-/// Has `work` done for all items, in batches of one database. `describe` gives the database of an item and about its size.
+/// Has `work` done for all items, in batches of one database. `describe` gives the database of an item and about its
+/// size.
 pub(super) fn in_batches<T: Sync>(
     target: &Target,
     (activity, items): (&str, &[T]),

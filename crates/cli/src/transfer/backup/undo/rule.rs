@@ -1,8 +1,8 @@
 //! The one rule of an undo, for a key as for one of its members.
 //!
-//! It compares three states: *before* the mistake, *after* it, and the *live* one. What differs between the first two is
-//! put back, unless the live state shows a later write. A value and its expiry are judged apart, so that a renewed expiry
-//! is neither a mistake nor a later write.
+//! It compares three states: *before* the mistake, *after* it, and the *live* one. What differs between the first two
+//! is put back, unless the live state shows a later write. A value and its expiry are judged apart, so that a renewed
+//! expiry is neither a mistake nor a later write.
 
 use ringkv_base::time::UnixMs;
 
