@@ -36,6 +36,10 @@ fn the_event_of_an_expiry_precedes_what_a_client_publishes_after_it_has_seen_tha
             });
             assert_told(&mut client, &["expired"], &key);
 
+            assert_eq!(ask(&mut client, &format!("SET {key} v PX 20")), Reply::ok());
+            wait_until("a miss in a listing", || ask(&mut client, &format!("KEYS {key}")) == Reply::Array(Vec::new()));
+            assert_told(&mut client, &["expired"], &key);
+
             ask(&mut client, &format!("HSET {key} stays 1 goes 2"));
             assert_told(&mut client, &["hset"], &key);
             ask(&mut client, &format!("HPEXPIRE {key} 20 FIELDS 1 goes"));

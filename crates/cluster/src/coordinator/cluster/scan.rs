@@ -33,7 +33,7 @@ impl ConsistentHashingKvStore {
     pub fn scan(&self, mut range: ScanRange, count: usize) -> BoxedFuture<'_, Result<ScannedKeys, QuorumError>> {
         Box::pin(async move {
             let (began_at, mut pages) = (range.from, 0);
-            let mut scanned = ScannedKeys { keys: Vec::new(), next: Some(range.from) };
+            let mut scanned = ScannedKeys { next: Some(range.from), ..ScannedKeys::default() };
             let has_moved =
                 |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
             let mut records_min = 0;
@@ -46,6 +46,7 @@ impl ConsistentHashingKvStore {
                         let is_sparse = page.keys.len() * 4 < missing;
                         records_min = if is_sparse { records.saturating_mul(2).min(WALK_KEYS) } else { 0 };
                         scanned.keys.extend(page.keys);
+                        scanned.gone.extend(page.gone);
                         scanned.next = page.next;
                     }
                     // Return what was found. The next call gets the error.
@@ -155,7 +156,14 @@ impl ConsistentHashingKvStore {
             true => None,
             false => uncovered(slots, |slot| ring.preference_list(slot).as_slice(), nodes, self.quorum()),
         };
-        merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)))
+        let has_events = self.replica.store.observers().keeps_removals();
+        let mut gone = Vec::new();
+        let merged = merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)), |key| {
+            if has_events {
+                gone.push(key.clone());
+            }
+        });
+        ScannedVersions { gone, ..merged }
     }
 
     /// Requests a whole page from each node. If one fails, returns it and its reply.

@@ -21,6 +21,8 @@ pub struct ScannedKeys {
     pub keys: Vec<Bytes>,
     /// The position up to which the keys are complete; `None` if nothing is left.
     pub next: Option<ScanPosition>,
+    /// The expired or deleted keys that were passed over. They are collected only while expiries have events.
+    pub gone: Vec<Bytes>,
 }
 
 /// The same, each key with its newest version.
@@ -28,11 +30,12 @@ pub struct ScannedKeys {
 pub struct ScannedVersions {
     pub keys: Vec<(Bytes, Version)>,
     pub next: Option<ScanPosition>,
+    pub gone: Vec<Bytes>,
 }
 
 impl From<ScannedVersions> for ScannedKeys {
-    fn from(ScannedVersions { keys, next }: ScannedVersions) -> Self {
-        Self { keys: keys.into_iter().map(|(key, _)| key).collect(), next }
+    fn from(ScannedVersions { keys, next, gone }: ScannedVersions) -> Self {
+        Self { keys: keys.into_iter().map(|(key, _)| key).collect(), next, gone }
     }
 }
 
@@ -95,7 +98,12 @@ impl ScannedKeys {
 }
 
 /// The keys that exist according to all nodes, up to the position that all have reached, and at most up to `limit`.
-pub(super) fn merge(parts: Vec<PeerScanReply>, limit: Option<ScanPosition>) -> ScannedVersions {
+/// `pass_over` gets each key whose newest record has expired or is a tombstone.
+pub(super) fn merge(
+    parts: Vec<PeerScanReply>,
+    limit: Option<ScanPosition>,
+    pass_over: impl FnMut(&Bytes),
+) -> ScannedVersions {
     let next = parts.iter().filter_map(|part| part.stop).chain(limit).min();
     let mut flush_markers = MarkerSet::default();
     flush_markers.extend(parts.iter().flat_map(|part| part.flush_markers.iter()));
@@ -107,9 +115,10 @@ pub(super) fn merge(parts: Vec<PeerScanReply>, limit: Option<ScanPosition>) -> S
         by_key.then_with(|| (Reverse(one.version), !one.is_gone).cmp(&(Reverse(other.version), !other.is_gone)))
     });
     records.dedup_by(|(_, other), (_, newest)| other.key == newest.key);
+    records.iter().filter(|(_, told)| told.is_gone).map(|(_, told)| &told.key).for_each(pass_over);
     let exists = |record: &ScannedKey| !record.is_gone && record.version > flush_markers.of_key(&record.key);
     let keys = records.into_iter().filter(|(_, told)| exists(told)).map(|(_, told)| (told.key, told.version)).collect();
-    ScannedVersions { keys, next }
+    ScannedVersions { keys, next, gone: Vec::new() }
 }
 
 /// How many keys to request from each of `nodes` nodes, so that they return about `count` different ones together. Each
@@ -170,7 +179,7 @@ mod tests {
         let one = part(&[("both", 1), ("deleted", 1), ("recreated", -2), ("missed", 3), ("expired", 4)], None);
         let other = part(&[("both", 1), ("deleted", -2), ("recreated", 3), ("expired", -4)], None);
         for parts in [vec![one.clone(), other.clone()], vec![other, one]] {
-            let merged = merge(parts, None);
+            let merged = merge(parts, None, |_| ());
             assert_eq!((names(&merged), merged.next), (vec!["both", "missed", "recreated"], None));
             assert!(merged.keys.is_sorted_by_key(|(key, _)| ScanPosition::of_key(key)));
             assert!(merged.keys.contains(&(Bytes::from("recreated"), version(3))));
@@ -181,7 +190,7 @@ mod tests {
     fn a_key_that_one_node_has_flushed_is_gone_although_another_has_it() {
         let (missed, mut knows) = (part(&[("old", 4), ("new", 6)], None), part(&[], None));
         knows.flush_markers = version(5).into();
-        assert_eq!(names(&merge(vec![missed, knows], None)), ["new"]);
+        assert_eq!(names(&merge(vec![missed, knows], None, |_| ())), ["new"]);
     }
 
     #[test]
@@ -196,7 +205,7 @@ mod tests {
             ([Some(fifth), Some(third)], None, 2),
             ([Some(fifth), None], Some(third), 2),
         ] {
-            let merged = merge(stops.map(|stop| part(&all, stop)).into(), limit);
+            let merged = merge(stops.map(|stop| part(&all, stop)).into(), limit, |_| ());
             assert_eq!(merged.keys.len(), expected);
             assert_eq!(merged.next, stops.into_iter().flatten().chain(limit).min());
         }
@@ -208,13 +217,13 @@ mod tests {
         keys.sort_by_key(|key| ScanPosition::of_key(key));
         let place = ScanPosition::of_key(&keys[50]);
         let behind = ScanPosition::new(place.slot(), place.hash() + 1);
-        let mut scanned = ScannedKeys { keys: keys[..=50].to_vec(), next: Some(behind) };
+        let mut scanned = ScannedKeys { keys: keys[..=50].to_vec(), next: Some(behind), gone: Vec::new() };
         scanned.truncate_to_cursor();
         assert_eq!(scanned.keys, keys[..50], "the last shares the place of what comes next");
         assert_eq!(scanned.next, Some(ScanRange::stop_before(place)));
-        let mut ended = ScannedKeys { keys: keys.clone(), next: None };
+        let mut ended = ScannedKeys { keys: keys.clone(), ..ScannedKeys::default() };
         ended.truncate_to_cursor();
-        assert_eq!(ended, ScannedKeys { keys, next: None });
+        assert_eq!(ended, ScannedKeys { keys, ..ScannedKeys::default() });
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use ringkv_base::config::ClientView;
 use ringkv_base::database::Database;
 use ringkv_base::ring::{NodeNumber, ScanPosition, Slot};
-use ringkv_cluster::coordinator::{QuorumError, ScanRange, ScannedKeys};
+use ringkv_cluster::coordinator::{DueEvents, QuorumError, ScanRange, ScannedKeys};
 use ringkv_peer::LinkState;
 
 use crate::server::Server;
@@ -33,7 +33,7 @@ pub(crate) async fn scan(
     count: usize,
 ) -> Result<ScannedKeys, QuorumError> {
     if view != ClientView::Cluster {
-        return server.coordinator.scan(range, count).await;
+        return scan_behind_events(server, range, count).await;
     }
     let is_own = |slot| {
         let replicas = server.replica.topology.replicas(slot);
@@ -42,16 +42,25 @@ pub(crate) async fn scan(
     let mut keys = Vec::new();
     while let Some(own) = first_own_part(range, is_own) {
         if keys.len() >= count {
-            return Ok(ScannedKeys { keys, next: Some(own.from) });
+            return Ok(ScannedKeys { keys, next: Some(own.from), ..ScannedKeys::default() });
         }
-        let page = server.coordinator.scan(own, count - keys.len()).await?;
+        let page = scan_behind_events(server, own, count - keys.len()).await?;
         keys.extend(page.keys);
         match (page.next, Slot::new(own.until)) {
             (None, Some(slot)) => range = range.from(ScanPosition::new(slot, 0)),
-            (next, _) => return Ok(ScannedKeys { keys, next }),
+            (next, _) => return Ok(ScannedKeys { keys, next, ..ScannedKeys::default() }),
         }
     }
-    Ok(ScannedKeys { keys, next: None })
+    Ok(ScannedKeys { keys, ..ScannedKeys::default() })
+}
+
+/// Scans `range`, and waits for the events of the expired keys that the scan has passed over.
+async fn scan_behind_events(server: &Server, range: ScanRange, count: usize) -> Result<ScannedKeys, QuorumError> {
+    let mut scanned = server.coordinator.scan(range, count).await?;
+    if !scanned.gone.is_empty() {
+        DueEvents::ask(&server.coordinator, std::mem::take(&mut scanned.gone)).publish(&server.updates).await;
+    }
+    Ok(scanned)
 }
 
 fn is_up(server: &Server, node: NodeNumber) -> bool {

@@ -252,7 +252,7 @@ async fn serve_keys(
             }
             continue;
         }
-        let ScannedKeys { keys, next } = share::scan(server, state.view, range, page_keys).await?;
+        let ScannedKeys { keys, next, .. } = share::scan(server, state.view, range, page_keys).await?;
         let keys = match pattern.select(keys).await {
             Ok(keys) => keys,
             Err(error) => return refuse(&error, out),
