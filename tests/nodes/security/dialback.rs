@@ -63,6 +63,26 @@ fn the_password_of_a_restricted_user_makes_nobody_a_node() {
 }
 
 #[test]
+fn a_former_password_makes_nobody_a_node_while_a_member_is_down() {
+    for former in ["first", "second"] {
+        let mut cluster = Cluster::configure(Layout { server: "requirepass = 'first'".to_owned(), ..Layout::of(3) });
+        (0..3).for_each(|index| cluster.spawn(index));
+        let mut admin = connect(&cluster);
+        assert_eq!(admin.ask(&["AUTH", "first"]), Reply::ok());
+        wait_until("all links", || admin.ask(&["INFO", "ring"]).text().contains("peers_up:2"));
+        wait_until("the first change", || admin.ask(&["CONFIG", "SET", "requirepass", former]) == Reply::ok());
+        cluster.kill(2);
+        // Members that have never agreed on a change cannot do so without one of them.
+        let reply = admin.ask(&["CONFIG", "SET", "requirepass", "last", "timeout", "900"]);
+        assert_eq!(reply.text().ends_with("the other settings have changed"), former == "first", "{reply:?}");
+        assert_eq!(connect(&cluster).ask(&["AUTH", "last"]), Reply::ok());
+        let (_, refusal) = handshake(&cluster, Some(former));
+        assert!(refusal.is_error("NOPERM the dialback has failed"), "{former}: {refusal:?}");
+        assert_eq!(admin.ask(&["SET", "k", "v"]), Reply::ok());
+    }
+}
+
+#[test]
 fn a_member_of_an_earlier_release_confirms_no_connection() {
     let mut cluster = Cluster::start(&Layout::of(2));
     assert_eq!(connect(&cluster).ask(&["CONFIG", "SET", "requirepass", "sesame"]), Reply::ok());

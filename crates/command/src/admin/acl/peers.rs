@@ -34,9 +34,16 @@ pub(crate) fn needs_dialback(server: &Server) -> bool {
         {
             user.accepts(&hash(secret.reveal().as_bytes()))
         }
-        Some(_) => return false,
+        // A secret that is being replaced may be a password that `default` has just lost.
+        Some(_) => return !user.is_open() && is_secret_being_replaced(server),
     };
     !(can_log_in && user.permissions.root.is_unlimited())
+}
+
+/// Whether the members have agreed on another secret. It comes into force only when all of them are up.
+fn is_secret_being_replaced(server: &Server) -> bool {
+    let state = server.node.membership.state();
+    state.next_settings().secret_epoch != state.settings.secret_epoch
 }
 
 /// Notes the claim in an `RHELLO`, and returns whether the handshake may go on; `None` if [`confirm_peer`] is due first.

@@ -29,6 +29,7 @@ use super::{cluster_settings, config_get, live_settings, settings_loss};
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it for the whole cluster with CLUSTER SET or `ringkv set`";
 const NOT_LOCAL: &str = "all nodes have to have the same value: leave out LOCAL";
+const ONLY_PASSWORD: &str = "this concerns only the password, and the other settings have changed";
 const IMMUTABLE: &str = "can't set immutable config";
 const DUPLICATE: &str = "duplicate parameter";
 
@@ -92,7 +93,8 @@ async fn share(server: &Server, values: &[NewValue], next: &LoadedConfig) -> Res
         _ => Some((unsaved(setting.key), Some(setting.show(next)))),
     };
     let entries: Vec<_> = values.iter().filter_map(|new| entry(new.setting)).collect();
-    if !entries.is_empty() {
+    let has_others = !entries.is_empty();
+    if has_others {
         check_at_peers(server, values, next).await?;
         cluster_settings::change(&server.coordinator, &server.runtime_config.of_cluster, || entries).await?;
     }
@@ -100,7 +102,9 @@ async fn share(server: &Server, values: &[NewValue], next: &LoadedConfig) -> Res
         notifications::publish_classes(server).await;
     }
     if has(Effect::Password) {
-        acl::edits::share_password(server, next.server.requirepass.clone()).await?;
+        // The password is in the table of users, so it is a change of its own.
+        let shared = acl::edits::share_password(server, next.server.requirepass.clone()).await;
+        return shared.map_err(|error| if has_others { error.with_remark(ONLY_PASSWORD) } else { error });
     }
     Ok(())
 }

@@ -17,6 +17,13 @@ pub struct EncodedReply {
     pub(crate) is_quorum_error: bool,
 }
 
+impl EncodedReply {
+    /// This error, with `remark` at the end of its text.
+    pub(crate) fn with_remark(self, remark: &str) -> Self {
+        Self { bytes: [self.bytes.trim_ascii_end(), b"; ", remark.as_bytes(), b"\r\n"].concat().into(), ..self }
+    }
+}
+
 impl From<Bytes> for EncodedReply {
     fn from(bytes: Bytes) -> Self {
         Self { bytes, is_quorum_error: false }
