@@ -89,6 +89,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::TurnsOverlap
         | Mutation::TurnLearnsNothing
         | Mutation::TurnTakesEarlierTime
+        | Mutation::RestartForgetsTurns
         | Mutation::LapsedTurnSucceeds
         | Mutation::MinorityChangesTable
         | Mutation::RestoreDropsRules => &[],

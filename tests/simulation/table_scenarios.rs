@@ -18,6 +18,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::TurnsOverlap => Some(a_turn_begins_only_when_the_one_before_has_ended),
         Mutation::TurnLearnsNothing => Some(a_removed_password_stays_removed_beside_other_changes),
         Mutation::TurnTakesEarlierTime => Some(a_change_outranks_that_of_an_earlier_turn_which_it_cannot_learn),
+        Mutation::RestartForgetsTurns => Some(the_promise_of_a_turn_outlasts_a_restart),
         Mutation::LapsedTurnSucceeds => Some(a_change_whose_turn_has_lapsed_is_not_acknowledged),
         Mutation::MinorityChangesTable => Some(a_minority_changes_nothing_and_its_users_log_in),
         Mutation::DeletionIsForgottenEarly => Some(a_node_that_has_missed_many_deletions_brings_back_no_library),
@@ -133,6 +134,26 @@ async fn a_change_outranks_that_of_an_earlier_turn_which_it_cannot_learn() {
     }
     cluster.isolate(0);
     cluster.until_unlinked(0).await;
+    let server = cluster.node(2).server();
+    let change = TableChange::begin(&server.coordinator, server.users().clone()).await.unwrap();
+    assert!(change.version().hlc() > ahead);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_promise_of_a_turn_outlasts_a_restart() {
+    let setup = Setup { disks: Some(AppendFsync::Always), ..Setup::new(3, (3, 2, 2)) };
+    let cluster = setup.with(|config| config.max_clock_drift_ms = 600_000).start().await;
+    cluster.isolate(0);
+    cluster.until_unlinked(0).await;
+    let id = cluster.next_version(0);
+    let ahead = Hlc::of_micros(id.hlc().micros() + 300_000_000);
+    for step in [TurnStep::Ask, TurnStep::Promise(ahead)] {
+        cluster.deliver(0, 1, PeerRequest::Server(ServerRequest::Turn(TurnRequest { id, step })));
+    }
+    cluster.sleep_ms(100).await;
+    cluster.crash(1);
+    cluster.start(1);
+    cluster.wait_until("it counts", |cluster| cluster.is_linked(2, 1) && !cluster.is_syncing(1)).await;
     let server = cluster.node(2).server();
     let change = TableChange::begin(&server.coordinator, server.users().clone()).await.unwrap();
     assert!(change.version().hlc() > ahead);

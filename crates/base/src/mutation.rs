@@ -543,6 +543,8 @@ mutations! {
     TurnLearnsNothing,
     /// A turn may take an earlier time than the one before it.
     TurnTakesEarlierTime,
+    /// A node that restarts forgets the times that it has promised to turns.
+    RestartForgetsTurns,
     /// A change is acknowledged although its turn may have lapsed.
     LapsedTurnSucceeds,
     /// W witnesses are enough for a turn, even if they are no majority of the members.

@@ -259,7 +259,7 @@ impl<'a> Turn<'a> {
         let ConsistentHashingKvStore { replica, peers, turns, .. } = self.coordinator;
         let request = TurnRequest { id: self.id, step };
         if node == replica.number {
-            Sent::Served(turns.serve(request, replica.config.request_timeout()))
+            Sent::Served(turns.serve(request, replica))
         } else if replica.peer_has(node, Release::V0_7) {
             Sent::Awaited(peers.exchange(node, PeerMessage::from(ServerRequest::Turn(request)).repeatable()))
         } else {

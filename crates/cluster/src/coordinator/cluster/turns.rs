@@ -11,6 +11,8 @@ use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{PeerReply, TurnRequest, TurnStep};
 use tokio::time::Instant;
 
+use crate::replica::Replica;
+
 /// A turn lapses after so many `request_timeout`s without a message. Its node sends two in each.
 const LEASE_TIMEOUTS: u32 = 3;
 
@@ -29,14 +31,25 @@ struct Queue {
 }
 
 impl Turns {
-    /// The turns of a process that starts at `now`. That time stands for what earlier processes have promised.
+    /// The turns of a process that starts at `now`.
     pub(in crate::coordinator) fn new(now: Hlc) -> Self {
         Self { queue: Mutex::new(Queue { asked: Vec::new(), promised: now }), own: tokio::sync::Mutex::default() }
     }
 
     /// Takes a step of a turn, and returns the reply.
-    pub fn serve(&self, request: TurnRequest, request_timeout: Duration) -> PeerReply {
-        self.queue.lock().serve(request, request_timeout * LEASE_TIMEOUTS, Instant::now())
+    ///
+    /// The hybrid clock stays above all promises, and outlasts a restart. So it stands for those of earlier processes.
+    pub fn serve(&self, request: TurnRequest, replica: &Replica) -> PeerReply {
+        let mut queue = self.queue.lock();
+        let reply = queue.serve(request, replica.config.request_timeout() * LEASE_TIMEOUTS, Instant::now());
+        if reply == PeerReply::Ok && !is_on(Mutation::RestartForgetsTurns) {
+            match request.step {
+                TurnStep::Ask => queue.promised = queue.promised.max(replica.clock.last()),
+                TurnStep::Promise(time) => replica.keep_promised_time(time),
+                TurnStep::Keep | TurnStep::End => {}
+            }
+        }
+        reply
     }
 }
 

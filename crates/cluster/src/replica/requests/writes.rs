@@ -80,6 +80,16 @@ impl Replica {
         let _ = self.clock.observe(min_ballot, now);
     }
 
+    /// Has the hybrid clock and the ceiling of the log pass the time of a turn. A time beyond `max_clock_drift_ms` is
+    /// not kept. Its turn goes on all the same, since an operator may need it to mend such a cluster.
+    pub(crate) fn keep_promised_time(&self, time: Hlc) {
+        if self.clock.observe(time, self.wall.now()).is_ok()
+            && let Some(disk) = &self.log
+        {
+            disk.raise_ceiling(time);
+        }
+    }
+
     pub(crate) fn write(&self, slot: Slot, record: Record<'_>, version: Version, now: UnixMs) -> PeerReply {
         let is_delete = record.value.is_none();
         let write = |store: &LocalKvStore| store.write(slot, record, version, now);

@@ -116,7 +116,7 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Frequency(key) => return Ok(objects::serve_peer(context, key)),
         ServerRequest::Script(request) => return Ok(scripting::serve_peer(context, request)),
         ServerRequest::Turn(request) => {
-            let reply = server.coordinator.turns.serve(request, server.replica.config.request_timeout());
+            let reply = server.coordinator.turns.serve(request, &server.replica);
             reply.encode(&mut context.batch.out);
             return Ok(Flow::Next);
         }

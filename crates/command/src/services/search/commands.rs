@@ -259,8 +259,7 @@ pub(crate) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber, request: &
                 FormerTurnStep::Keep => TurnStep::Keep,
                 FormerTurnStep::End => TurnStep::End,
             };
-            let request_timeout = context.server.replica.config.request_timeout();
-            indexes.coordinator.turns.serve(TurnRequest { id, step }, request_timeout) == PeerReply::Ok
+            indexes.coordinator.turns.serve(TurnRequest { id, step }, &context.server.replica) == PeerReply::Ok
         }
         Request::IsUnused(name) => temporary::is_unused_here(indexes, &name),
         Request::Poll(id) => indexes.results.note_poll(id),
