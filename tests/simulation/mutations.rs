@@ -84,6 +84,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ShortCutDropsMessages
         | Mutation::NumberIsNotDeposited
         | Mutation::EventsDieWithProposer
+        | Mutation::PublisherLeavesNoReceipt
         | Mutation::DeletionIsForgottenEarly
         | Mutation::CutOffNodeKeepsSubscribers
         | Mutation::TurnsOverlap

@@ -29,6 +29,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ShortCutDropsMessages => Some(short_cuts_lose_no_message_and_repeat_none),
         Mutation::NumberIsNotDeposited => Some(a_subscriber_learns_of_a_message_that_has_died_with_its_sender),
         Mutation::EventsDieWithProposer => Some(the_event_of_a_single_command_outlives_its_proposer),
+        Mutation::PublisherLeavesNoReceipt => Some(a_script_that_only_publishes_does_so_once),
         Mutation::CutOffNodeKeepsSubscribers => Some(a_node_that_is_cut_off_closes_subscribers_and_tracking_clients),
         _ => None,
     }
@@ -56,13 +57,15 @@ async fn listen(mut subscriber: Client) -> (Vec<String>, bool) {
     }
 }
 
-/// The commands that publish `payload` in the way with this number: at once, behind a write, or in a transaction.
+/// The commands that publish `payload` in the way with this number: at once, behind a write, in a transaction with a
+/// write, or in one without keys.
 fn commands_to_publish(way: usize, key: &str, payload: &str) -> Vec<String> {
     let publish = format!("PUBLISH news {payload}");
     match way {
         0 => vec![publish],
         1 => vec![format!("SET {key} {payload}"), publish],
-        _ => vec!["MULTI".to_owned(), format!("INCR {key}"), publish, "EXEC".to_owned()],
+        2 => vec!["MULTI".to_owned(), format!("INCR {key}"), publish, "EXEC".to_owned()],
+        _ => vec!["MULTI".to_owned(), publish, "EXEC".to_owned()],
     }
 }
 
@@ -167,7 +170,7 @@ async fn a_link_that_stays_refused_hands_its_messages_to_a_third_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_learns_of_a_message_that_has_died_with_its_sender() {
-    for way in 0..3 {
+    for way in 0..4 {
         for is_refused in [false, true] {
             let cluster = Setup::new(3, (3, 2, 2)).start().await;
             let missing = subscribe(&cluster, 2).await;
@@ -198,7 +201,7 @@ async fn a_subscriber_gets_the_large_message_of_a_dying_proposer_or_is_closed() 
     assert!(closed > 0, "no message has died");
 }
 
-/// Kills the proposer of `k` some time after another node has got a `command`, which has to count that key up once.
+/// Kills the proposer of `k` some time after another node has got a `command`, which has to reply 1.
 /// Returns what a subscriber at the third node gets.
 async fn kill_proposer(command: &str, channel: &str, death_ms: u64) -> (Vec<String>, bool) {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
@@ -221,6 +224,33 @@ async fn the_event_of_a_single_command_outlives_its_proposer() {
     for death_ms in (5..80).step_by(10) {
         let heard = kill_proposer("INCR k", "__keyevent@0__:incrby", death_ms).await;
         assert_eq!(heard, (vec!["k".to_owned()], false), "death after {death_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_that_only_publishes_does_so_once() {
+    const SCRIPT: &str = r#"EVAL "redis.call('PUBLISH', 'news', 'once') return 1 - redis.call('EXISTS', KEYS[1])" 1 k"#;
+    for death_ms in (5..120).step_by(5) {
+        let heard = kill_proposer(SCRIPT, "news", death_ms).await;
+        assert_eq!(heard, (vec!["once".to_owned()], false), "death after {death_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_only_publishes_changes_no_key() {
+    for nodes in [3, 5] {
+        let cluster = setup(nodes).start().await;
+        let listener = tokio::spawn(listen(subscribe(&cluster, 2).await));
+        cluster.call(0, "SET k v").await;
+        let mut watcher = cluster.connect(0);
+        watcher.last_reply(&["WATCH k"]).await;
+        for node in cluster.indices() {
+            let reply = cluster.connect(node).last_reply(&["MULTI", "GET k", "PUBLISH news read", "EXEC"]).await;
+            assert!(reply.starts_with("*2\r\n$1\r\nv"), "{reply}");
+        }
+        assert_eq!(watcher.last_reply(&["MULTI", "DEL k", "EXEC"]).await, "*1\r\n:1");
+        assert_eq!(cluster.count(0).await, Ok(0));
+        assert_eq!(listener.await.unwrap(), (vec!["read".to_owned(); nodes.into()], false));
     }
 }
 

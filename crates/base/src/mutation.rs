@@ -347,6 +347,8 @@ mutations! {
     NumberIsNotDeposited,
     /// The ledgers do not keep the keyspace events of single commands.
     EventsDieWithProposer,
+    /// An update that publishes and changes no key leaves no receipt.
+    PublisherLeavesNoReceipt,
     /// A node forgets old deletions of libraries and indexes although a member lacks them.
     DeletionIsForgottenEarly,
     /// A node that is cut off keeps its subscribers and tracking clients.

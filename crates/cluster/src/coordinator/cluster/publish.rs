@@ -210,6 +210,11 @@ impl ConsistentHashingKvStore {
         }
     }
 
+    /// Whether these messages would have to go to another node. Until they have arrived, they may die with this one.
+    pub(in crate::coordinator) fn would_leave(&self, messages: &[OwnedMessage]) -> bool {
+        !messages.is_empty() && AllNodes(self).others().any(|node| !self.idle_nodes.contains(node, Instant::now()))
+    }
+
     /// Whether these messages of an update would take longer to other nodes than its reply. Then the reply has to wait for
     /// [`Self::arrival_of_messages`], since the client's next message may leave from another node.
     #[inline]

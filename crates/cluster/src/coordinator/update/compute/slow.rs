@@ -98,8 +98,9 @@ impl UpdateEngine {
         if !result.more_keys.is_empty() {
             return Err(result.more_keys);
         }
+        let must_wait = self.coordinator.would_leave(&result.messages);
         self.coordinator.publish_all(&result.messages);
-        if self.coordinator.would_arrive_late(&result.messages) {
+        if must_wait {
             self.coordinator.arrival_of_messages().await;
         }
         Ok(reply)
@@ -130,7 +131,7 @@ impl UpdateEngine {
     /// messages, it is left to [`Self::update_without_keys`].
     pub fn update_without_keys_now(&self, command: &Update, out: &mut Vec<u8>) -> LocalResult {
         let (result, reply) = self.run_on_records(command, &[], self.replica.wall.now(), true);
-        if self.coordinator.would_arrive_late(&result.messages) {
+        if self.coordinator.would_leave(&result.messages) {
             return LocalResult::NotHere;
         }
         self.coordinator.publish_without_keys(&result.messages);

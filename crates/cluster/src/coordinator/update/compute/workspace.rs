@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
+use ringkv_base::database::upload_key;
 use ringkv_base::memory::allocator::release_freed_memory;
 use ringkv_base::memory::growth::PendingGrowth;
 use ringkv_base::memory::job::NO_ROOM;
@@ -32,7 +33,7 @@ use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
 use crate::coordinator::ledger::publications::Publication;
 use crate::coordinator::update::YIELDED;
-use crate::coordinator::update::proposer::queued_update::QueuedUpdate;
+use crate::coordinator::update::proposer::queued_update::{QueuedUpdate, ReplyTo};
 use crate::coordinator::update::{Action, Traits, Update, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, Interruption};
 use crate::node::Unloaded;
@@ -238,7 +239,7 @@ impl Workspace {
             let guesses = (may_block && update.command.action.has_script())
                 .then(|| Box::new(Guesses::new(&engine.coordinator, update.reads_first, self.now)));
             let scope = RunScope { times, guesses: guesses.as_deref(), ..engine.scope(may_block, &update.listings) };
-            self.compute_update(engine, &update.command, scope, began, &mut replies)
+            self.compute_update(engine, update, scope, began, &mut replies)
         });
         self.replies = replies;
         result?;
@@ -277,11 +278,12 @@ impl Workspace {
     fn compute_update(
         &mut self,
         engine: &UpdateEngine,
-        update: &Update,
+        queued: &QueuedUpdate,
         scope: RunScope<'_>,
         began: Instant,
         replies: &mut Vec<u8>,
     ) -> Result<(), Stop> {
+        let update = &queued.command;
         let mut output = Output { reply: replies.len()..replies.len(), ..Output::default() };
         if !self.outputs.is_empty() && self.is_full(&output, began, GROUP_TIME_MAX / 2) {
             return Err(Stop::GroupIsFull);
@@ -306,12 +308,29 @@ impl Workspace {
             }
             output.reply.end = replies.len();
         }
+        if output.publishes && output.changed_slots.is_empty() {
+            self.add_write_for_receipt(engine, queued, &mut output);
+        }
         if output.changed_slots.len() > 1 {
             output.changed_slots = ascending_slots(output.changed_slots.into_iter());
         }
         self.stored_bytes += output.stored_bytes();
         self.outputs.push(output);
         Ok(())
+    }
+
+    /// Gives a forwarded update that only publishes a write, since its receipt can reach the ledgers only with one.
+    /// Without a receipt it would publish again after a failure. The write deletes a hidden key, so no WATCH sees it.
+    #[cold]
+    fn add_write_for_receipt(&mut self, engine: &UpdateEngine, update: &QueuedUpdate, output: &mut Output) {
+        let (Some(id), ReplyTo::Peer(..)) = (update.id, &update.reply_to) else { return };
+        if is_on(Mutation::PublisherLeavesNoReceipt) {
+            return;
+        }
+        let hidden = upload_key(&update.command.keys[id.key], id.version.hlc().0.cast_signed());
+        let position = self.find_or_add(engine, &hidden, None);
+        output.further_keys.push(hidden);
+        self.apply(position, Change::Delete, output);
     }
 
     fn is_full(&self, current: &Output, began: Instant, time_max: Duration) -> bool {
