@@ -70,6 +70,17 @@ pub(super) async fn run(site: Arc<Site>, mut rng: SeededRng, stop: CancellationT
     }
 }
 
+/// The pipeline of one `publish`. Messages take different ways when they are alone, behind a write, in a transaction
+/// that reads the key of all publishers, or in one without keys.
+fn commands_around(publish: String, place: usize, rng: &mut SeededRng) -> Vec<String> {
+    match rng.within(0..10) {
+        0..3 => vec![format!("INCR bystander:publisher:{place}"), publish],
+        3..5 => vec!["MULTI".to_owned(), "EXISTS bystander:publishers".to_owned(), publish, "EXEC".to_owned()],
+        5 => vec!["MULTI".to_owned(), publish, "EXEC".to_owned()],
+        _ => vec![publish],
+    }
+}
+
 impl Messages {
     fn member(&self, place: usize) -> usize {
         let members = self.site.members();
@@ -85,11 +96,7 @@ impl Messages {
             self.site.log(format!("the publisher {connection} connects to {node}"));
             for number in 0..MESSAGES_PER_CONNECTION {
                 sleep(rng.millis(10..120)).await;
-                let mut commands = vec![format!("PUBLISH {CHANNEL} {connection}:{number}")];
-                // A message behind a write waits for the disk, and so takes another way.
-                if rng.happens(30) {
-                    commands.insert(0, format!("INCR bystander:publisher:{place}"));
-                }
+                let commands = commands_around(format!("PUBLISH {CHANNEL} {connection}:{number}"), place, &mut rng);
                 let sent = self.site.tick();
                 let sent_at = Instant::now();
                 if stop.is_cancelled() || !self.succeeds(&mut client, node, connected_at, &commands).await {
