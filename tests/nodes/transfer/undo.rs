@@ -66,7 +66,12 @@ struct Mistake {
 
 impl Mistake {
     fn new(before: &[&str], mistake: &[&str]) -> Self {
-        let (store, cluster) = (tempfile::tempdir().unwrap(), Cluster::start(&Layout::of(3)));
+        Self::in_cluster(&Layout::of(3), before, mistake)
+    }
+
+    fn in_cluster(layout: &Layout, before: &[&str], mistake: &[&str]) -> Self {
+        let store = tempfile::tempdir().unwrap();
+        let cluster = Cluster::start(layout);
         let port = cluster.ports[0];
         run(port, before);
         let backup = begin(&format!("--to {}", store.path().display()), port);
@@ -142,6 +147,38 @@ fn renewals_polls_and_later_writes_of_other_members_stay() {
     assert_eq!(ask(mistake.port, "HEXPIRETIME user FIELDS 1 mail"), Reply::Array(vec![Reply::Integer(9_000_000_000)]));
     let sets = mistake.replies(&["SCARD tags", "ZSCORE ranks a", "ZSCORE ranks b", "ZSCORE ranks c"]);
     assert_eq!(sets, ["3", "0.1", "inf", &increments]);
+}
+
+#[test]
+fn collections_with_more_edits_than_one_script_takes_are_undone_beside_small_ones() {
+    let fill = |value: &str| {
+        [("a", 1), ("b", 255), ("c", 700), ("d", 2)].map(|(key, count)| {
+            let pairs: Vec<String> = (0..count).map(|field| format!("{field} {value}{field}")).collect();
+            format!("HSET {key} {}", pairs.join(" "))
+        })
+    };
+    let [before, mistake] = ["good", "bad"].map(fill);
+    let mistake = Mistake::new(&before.each_ref().map(String::as_str), &mistake.each_ref().map(String::as_str));
+    mistake.undo("--match *").expect(0, "Put back 4 keys");
+    let replies = mistake.replies(&["HGET a 0", "HGET b 254", "HGET c 0", "HGET c 699", "HGET d 1"]);
+    assert_eq!(replies, ["good0", "good254", "good0", "good699", "good1"]);
+    mistake.undo("--match *").expect(0, "There is nothing to put back");
+}
+
+#[test]
+fn keys_of_different_replicas_are_undone_even_where_no_transaction_spans_nodes() {
+    let fill = |value: &str| -> Vec<String> {
+        (0..20).flat_map(|key| [format!("SET text:{key} {value}"), format!("HSET hash:{key} field {value}")]).collect()
+    };
+    let [before, mistake] = ["good", "bad"].map(fill);
+    let [before, mistake] = [&before, &mistake].map(|commands| commands.iter().map(String::as_str).collect::<Vec<_>>());
+    for layout in [Layout::of(5), Layout { replication_factor: 1, write_quorum: 1, ..Layout::of(3) }] {
+        let mistake = Mistake::in_cluster(&layout, &before, &mistake);
+        mistake.undo("--match *").expect(0, "Put back 40 keys");
+        for key in 0..20 {
+            assert_eq!(mistake.replies(&[&format!("GET text:{key}"), &format!("HGET hash:{key} field")]), ["good"; 2]);
+        }
+    }
 }
 
 #[test]

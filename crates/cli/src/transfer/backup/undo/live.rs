@@ -18,7 +18,7 @@ use crate::transfer::scan::{self, ExpiryQuery, unreadable};
 /// While one connection waits for the disks, the others go on.
 const CONNECTIONS: usize = 4;
 /// Other clients of the keys of a batch wait while it is written, and any of their writes makes it begin again.
-const BATCH_KEYS_MAX: usize = 128;
+const BATCH_KEYS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

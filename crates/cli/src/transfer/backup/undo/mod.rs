@@ -24,6 +24,7 @@ mod writer;
 use std::path::Path;
 
 use parking_lot::Mutex;
+use ringkv_base::ring::Slot;
 use ringkv_base::time::WallClock;
 use ringkv_lua::Library;
 
@@ -204,9 +205,13 @@ fn write(target: &Target, judge: &Judge, spool: &Spool, plan: &Plan) -> Result<O
     let value_bytes_max = Limits::of(&mut target.connect()?)?.value_bytes_max;
     let total = Mutex::new(Outcome::default());
     for (_, tasks) in plan.tasks.iter().filter(|(action, _)| action.writes()) {
-        live::in_batches(target, ("Putting keys back", tasks), plan::describe, |cluster, batch| {
+        // A batch of few slots is cheaper for the nodes, and its keys mostly have the same replicas.
+        let mut tasks: Vec<&Task> = tasks.iter().collect();
+        tasks.sort_by_cached_key(|(key, _)| (key.database, Slot::of_key(&key.name)));
+        let describe = |task: &&Task| plan::describe(task);
+        live::in_batches(target, ("Putting keys back", &tasks), describe, |cluster, batch| {
             let mut writer = Writer { cluster, judge, spool, value_bytes_max, outcome: Outcome::default() };
-            writer.write(batch.iter().collect())?;
+            writer.write(batch.to_vec())?;
             let mut total = total.lock();
             total.put_back += writer.outcome.put_back;
             total.remainders.extend(writer.outcome.remainders);

@@ -40,6 +40,8 @@ pub(super) struct Outcome {
 enum Setback {
     /// A node or the connection has failed.
     Fault(String),
+    /// The keys have different replicas, in a cluster whose transactions cannot span nodes.
+    KeysAreApart,
     Failed(Failure),
 }
 
@@ -51,7 +53,7 @@ impl From<Failure> for Setback {
 
 impl Writer<'_> {
     /// Writes keys of one database. After a conflict it writes each half on its own, so that one busy key holds up no
-    /// others.
+    /// others. It does the same with keys that cannot share a transaction.
     pub(super) fn write(&mut self, mut tasks: Vec<&Task>) -> Result<(), Failure> {
         let mut backoff = Backoff::new(self.cluster.retry_period());
         let mut conflicts = 0;
@@ -62,6 +64,7 @@ impl Writer<'_> {
                     backoff.pause(&reason)?;
                     continue;
                 }
+                Err(Setback::KeysAreApart) => {}
                 Err(Setback::Failed(failure)) => return Err(failure),
             }
             if tasks.len() > 1 {
@@ -131,7 +134,7 @@ impl Writer<'_> {
         transaction.and(&[b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"])
     }
 
-    /// Runs the scripts of all decisions about members. Returns the positions of the keys that were not as they were
+    /// Runs the script for all decisions about members. Returns the positions of the keys that were not as they were
     /// found.
     fn edit_members(&mut self, database: u64, tasks: &[&Task], decisions: &[Decision]) -> Result<Vec<usize>, Setback> {
         let mut calls = Calls::default();
@@ -170,6 +173,9 @@ impl Writer<'_> {
         let Some(refusal) = with_those_of_exec.into_iter().find(|reply| reply.error().is_some()) else {
             return Ok(replies);
         };
+        if refusal.error_code() == Some("CROSSSLOT") {
+            return Err(Setback::KeysAreApart);
+        }
         let reason = format!("{address}: {}", refusal.problem());
         if refusal.transient_error().is_none() && refusal.error_code() != Some("NOSCRIPT") {
             return Err(failure(format!("cannot put keys back at {reason}")).into());
