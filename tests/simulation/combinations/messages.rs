@@ -15,10 +15,36 @@ use crate::support::rng::SeededRng;
 const CHANNEL: &str = "news";
 /// A publisher connects anew after so many messages.
 const MESSAGES_PER_CONNECTION: usize = 30;
+/// The ways of messages. The commonest are listed twice.
+const WAYS: [Way; 6] = [Way::Alone, Way::Alone, Way::BehindWrite, Way::BehindWrite, Way::BehindRead, Way::WithoutKeys];
+
+/// What surrounds a PUBLISH, and so decides the way of its message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Alone,
+    /// It follows a write in a pipeline, and waits for the disk.
+    BehindWrite,
+    /// It is in a transaction that only reads a key, which all publishers share.
+    BehindRead,
+    /// It is in a transaction without keys.
+    WithoutKeys,
+}
+
+impl Way {
+    /// The pipeline in which the publisher at `place` sends `publish`.
+    fn commands(self, publish: String, place: usize) -> Vec<String> {
+        match self {
+            Self::Alone => vec![publish],
+            Self::BehindWrite => vec![format!("INCR bystander:publisher:{place}"), publish],
+            Self::BehindRead => vec!["MULTI".into(), "EXISTS bystander:publishers".into(), publish, "EXEC".into()],
+            Self::WithoutKeys => vec!["MULTI".into(), publish, "EXEC".into()],
+        }
+    }
+}
 
 /// A message whose PUBLISH has succeeded.
 struct Published {
-    /// The event at which its publisher has connected.
+    /// The event at which its publisher has connected, or that of its sending if it has no order among others.
     connection: u64,
     /// Its place among the messages of that connection.
     number: usize,
@@ -70,17 +96,6 @@ pub(super) async fn run(site: Arc<Site>, mut rng: SeededRng, stop: CancellationT
     }
 }
 
-/// The pipeline of one `publish`. Messages take different ways when they are alone, behind a write, in a transaction
-/// that reads the key of all publishers, or in one without keys.
-fn commands_around(publish: String, place: usize, rng: &mut SeededRng) -> Vec<String> {
-    match rng.within(0..10) {
-        0..3 => vec![format!("INCR bystander:publisher:{place}"), publish],
-        3..5 => vec!["MULTI".to_owned(), "EXISTS bystander:publishers".to_owned(), publish, "EXEC".to_owned()],
-        5 => vec!["MULTI".to_owned(), publish, "EXEC".to_owned()],
-        _ => vec![publish],
-    }
-}
-
 impl Messages {
     fn member(&self, place: usize) -> usize {
         let members = self.site.members();
@@ -96,8 +111,11 @@ impl Messages {
             self.site.log(format!("the publisher {connection} connects to {node}"));
             for number in 0..MESSAGES_PER_CONNECTION {
                 sleep(rng.millis(10..120)).await;
-                let commands = commands_around(format!("PUBLISH {CHANNEL} {connection}:{number}"), place, &mut rng);
+                let way = rng.pick(&WAYS);
                 let sent = self.site.tick();
+                // A message that leaves from the proposer of a key has no place in the order of its connection.
+                let connection = if way == Way::BehindRead { sent } else { connection };
+                let commands = way.commands(format!("PUBLISH {CHANNEL} {connection}:{number}"), place);
                 let sent_at = Instant::now();
                 if stop.is_cancelled() || !self.succeeds(&mut client, node, connected_at, &commands).await {
                     break;
