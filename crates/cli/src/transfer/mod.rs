@@ -1,5 +1,5 @@
-//! `ringkv import`, `verify`, `export`, `backup`, `restore`, `takeover` and `undo`: data from Redis into a cluster, and
-//! from a cluster into an RDB file or a running Redis.
+//! `ringkv import`, `verify`, `export`, `backup`, `restore`, `takeover` and `undo`: data from Redis into a cluster,
+//! and from a cluster into an RDB file or a running Redis.
 //!
 //! These are ordinary clients, so every key is read and written with a quorum, and the size of the cluster does not
 //! matter. Each works through one pipelined batch at a time for each server, with blocking I/O, which also bounds its
