@@ -3,7 +3,7 @@
 use tokio::task::JoinSet;
 
 use crate::support::cluster::TestCluster;
-use crate::{ALLOWANCE, ask, figure, key_count, set_key_limit, start};
+use crate::{ALLOWANCE, MARGIN, ask, figure, key_count, set_key_limit, start};
 
 const LIMIT: usize = 12 << 20;
 /// The size of the large sources. From a megabyte on, a copy shares the value and is not sent to the replicas.
@@ -85,6 +85,21 @@ async fn copies_stop_at_the_limit_in_every_form() {
             fill_by(&cluster, "COPY {k}source NEW", VALUE_BYTES, form).await;
             fill_by(&cluster, "COPY {k}small NEW", SMALL_VALUE_BYTES, form).await;
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_stop_when_another_replica_is_full() {
+    for form in [Form::Pipeline, Form::Transactions, Form::Scripts] {
+        let (_alone, cluster) = start(3, 2).await;
+        cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 1));
+        cluster.node(1).local().memory.set_limit(LIMIT as u64);
+        ask(&cluster, &collection("RPUSH {k}source", |_, text| text)).await;
+        let copies: Vec<_> = (0..100).map(|number| format!("COPY {{k}}source {{k}}{number}")).collect();
+        cluster.connect(0).pipeline(&form.pipelines(&copies)[0]).await;
+        cluster.sleep_ms(300).await;
+        let used = cluster.node(1).replica().store.used_bytes();
+        assert!((LIMIT..LIMIT + MARGIN).contains(&used), "{form:?}: {used}");
     }
 }
 

@@ -27,6 +27,7 @@
 //!   except for the classes of events, which it is sent by `RNOTIFY` (`command/admin/config/config_set.rs`).
 //! * It knows neither `RTURN` nor `RUSERS GET`, so it counts as granting each turn, and is only offered a table in place
 //!   of being asked for it (`coordinator/cluster/table_change.rs`, `node/shared_table/mod.rs`).
+//! * It does not know `RROOM NONE`, and so learns that a node is full only when it asks (`node/pace/probe.rs`).
 //! * Its scripts cannot yield to blocked clients, so none is asked to (`command/services/blocking/yielding.rs`).
 //! * It takes the hidden key of an upload for one of database 0, so no part of an upload is accepted
 //!   (`command/data/key/upload.rs`). The tools then use a key that clients can see (`cli/transfer/temporary_key.rs`).

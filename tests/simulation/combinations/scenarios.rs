@@ -38,6 +38,12 @@ fn a_full_disk_evicts_about_as_much_as_is_written() {
 }
 
 #[test]
+fn copies_stop_when_the_disk_of_another_node_is_full() {
+    let features = "StrictReads,SnapshotsOnly,MemoryLimit,ColdValues,OnlyPipelines,Crash,ClockJump,FullDisk,Cache,BusyKeys,Copies,Tables";
+    assert_holds(features, 891_178_238..891_178_239);
+}
+
+#[test]
 fn a_stalled_backup_keeps_no_loaded_values() {
     assert_holds("SingleNode,MemoryLimit,ColdValues,StalledBackup,Backlog", 0..2);
 }

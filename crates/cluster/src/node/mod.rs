@@ -133,10 +133,10 @@ impl Node {
     }
 
     /// Whether some writes of clients may have to be refused at present. Sessions ask once for each batch, which
-    /// also begins an eviction that is due.
+    /// also begins an eviction or a report of an overflow that is due.
     #[inline]
     pub fn refuses_writes(&self) -> bool {
-        self.memory.wake_eviction();
+        self.memory.act_at_limit();
         self.persistence.is_any_disk_unwell() || self.memory.is_under_pressure()
     }
 

@@ -100,6 +100,8 @@ pub struct Memory {
     pub evicted_keys: AtomicU64,
     /// Notified when there may be something to evict.
     pub(crate) changed: Notify,
+    /// Notified when this node is full, and its peers have still added much to its keys.
+    pub(super) overflowed: Notify,
     /// Notified when there may be something to cool.
     cooling_is_due: Notify,
     /// The keys in use that evicting nodes want written again.
@@ -162,6 +164,7 @@ impl Memory {
             is_exhausted: AtomicBool::new(false),
             evicted_keys: AtomicU64::new(0),
             changed: Notify::new(),
+            overflowed: Notify::new(),
             cooling_is_due: Notify::new(),
             keeping: Keeping::default(),
             counts_tombstones: AtomicBool::new(false),
@@ -562,12 +565,19 @@ impl Memory {
         lacks_room && self.replica.is_disk_well()
     }
 
-    /// Begins an eviction that is due before its next check. Pages that were once filled beyond the limit stay resident,
-    /// since eviction empties none of them.
+    /// Begins an eviction or a report of an overflow that is due before the next check. Pages that were once filled
+    /// beyond the limit stay resident, since eviction empties none of them.
     #[inline]
-    pub(super) fn wake_eviction(&self) {
-        if self.is_in_use.load(Ordering::Relaxed) && self.is_at_limit() && !self.is_full() {
-            self.changed.notify_one();
+    pub(super) fn act_at_limit(&self) {
+        if self.is_in_use.load(Ordering::Relaxed)
+            && let Some(budget) = self.budget()
+            && budget.is_at_limit()
+        {
+            if !self.is_full() {
+                self.changed.notify_one();
+            } else if budget.stored > budget.stored_max() {
+                self.overflowed.notify_one();
+            }
         }
     }
 
@@ -590,7 +600,8 @@ impl Memory {
         }
     }
 
-    pub(super) fn set_peer_full(&self, peer: NodeNumber, is_full: bool) {
+    /// Notes what a peer has said of its memory.
+    pub fn set_peer_full(&self, peer: NodeNumber, is_full: bool) {
         self.full_peers[peer.as_usize()].store(is_full, Ordering::Relaxed);
         self.is_in_use.fetch_or(is_full, Ordering::Relaxed);
     }

@@ -1,4 +1,5 @@
 //! Takes a sample of this node's delays about four times a second, so that no request has to be timed.
+//! The same messages tell the nodes which of them are full.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +10,18 @@ use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::util::vec_map::VecMap;
 use ringkv_peer::{
     DiskRequest, FollowRequest, LinkReport, LogState, NodeCommunicator, PaceReport, PeerMessage, PeerReply,
-    PeerRequest, ServerRequest,
+    PeerRequest, Release, ServerRequest,
 };
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::detector::{Activity, Baseline, Sample, nth_shortest};
 use crate::node::Node;
 
 /// The times between samples. They differ, so that the samples do not keep step with a periodic limit of processor time.
 const PAUSES_MS: [u64; 5] = [211, 283, 229, 257, 271];
+/// The shortest time between two reports of an overflow.
+const OVERFLOW_PAUSE: Duration = Duration::from_millis(100);
 /// A node is busy if it uses a processor for this fraction of the time.
 const BUSY_DIVISOR: u32 = 3;
 
@@ -33,23 +36,42 @@ type Answers = VecMap<NodeNumber, Answer>;
 /// Runs until it is dropped.
 pub fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) -> BoxedFuture<'static> {
     Box::pin(async move {
-        let mut previous = Answers::new();
-        for pause in PAUSES_MS.map(Duration::from_millis).into_iter().cycle() {
-            let began = Instant::now();
-            let cpu_time_before = *local.pace.cpu_time.lock();
-            let (processor, disk, answers) =
-                tokio::join!(timer_delay(began + pause), disk_delay(&local), send_reports(&local, &*peers, &previous));
-            let cpu_time = local.pace.cpu_time.lock().saturating_sub(cpu_time_before);
-            let activity = activity(&local, cpu_time, began.elapsed());
-            let disk = disk.max(local.replica.store.cold().reads().take_longest());
-            let sample = Sample { processor, disk, link: link_delay(&local, &answers), activity };
-            local.pace.add_sample(sample, baseline(&local, &answers));
-            local.pace.add_round_trips(answers.iter().map(|(&peer, answer)| (peer, answer.round_trip)));
-            local.pace.forget_old_reports();
-            follow_slow_peers(&local, &*peers);
-            previous = answers;
-        }
+        tokio::join!(take_samples(&local, &*peers), report_overflows(&local, &*peers));
     })
+}
+
+async fn take_samples(local: &Node, peers: &dyn NodeCommunicator) {
+    let mut previous = Answers::new();
+    for pause in PAUSES_MS.map(Duration::from_millis).into_iter().cycle() {
+        let began = Instant::now();
+        let cpu_time_before = *local.pace.cpu_time.lock();
+        let (processor, disk, answers) =
+            tokio::join!(timer_delay(began + pause), disk_delay(local), send_reports(local, peers, &previous));
+        let cpu_time = local.pace.cpu_time.lock().saturating_sub(cpu_time_before);
+        let activity = activity(local, cpu_time, began.elapsed());
+        let disk = disk.max(local.replica.store.cold().reads().take_longest());
+        let sample = Sample { processor, disk, link: link_delay(local, &answers), activity };
+        local.pace.add_sample(sample, baseline(local, &answers));
+        local.pace.add_round_trips(answers.iter().map(|(&peer, answer)| (peer, answer.round_trip)));
+        local.pace.forget_old_reports();
+        follow_slow_peers(local, peers);
+        previous = answers;
+    }
+}
+
+/// Tells the peers at once that this node is full. Those that have room could fill its margin before they next ask.
+async fn report_overflows(local: &Node, peers: &dyn NodeCommunicator) {
+    let replica = &local.replica;
+    loop {
+        local.memory.overflowed.notified().await;
+        for peer in peers.linked(replica.topology.numbers(), replica.number) {
+            if replica.peer_has(peer, Release::V0_7) {
+                // If the report is lost, the peer learns the same when it asks.
+                drop(peers.exchange(peer, ServerRequest::NoRoom.into()));
+            }
+        }
+        sleep(OVERFLOW_PAUSE).await;
+    }
 }
 
 /// How late a task runs that is due then.

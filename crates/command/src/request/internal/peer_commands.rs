@@ -139,6 +139,7 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Room => {
             return Ok(context.integer(i64::try_from(server.node.memory.room().growth_soon).unwrap_or(i64::MAX)));
         }
+        ServerRequest::NoRoom => server.node.memory.set_peer_full(peer, true),
         ServerRequest::Links => {
             let peers = &*server.coordinator.peers;
             // The sender runs, so the link to it must not count as broken only because the next dial is far off.

@@ -204,9 +204,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RLinks, "rlinks", 1, "Returns the peers that this node finds suspect or down.")
         .documented(Group::Internal, "0.5.0", "O(N) where N is the number of nodes")
         .flags(INTERNAL),
-    command(CommandId::RRoom, "rroom", 1, "Returns how many bytes a result may add to the keys of this node.")
-        .documented(Group::Internal, "0.5.0", "O(1)")
-        .flags(INTERNAL),
+    command(
+        CommandId::RRoom,
+        "rroom",
+        -1,
+        "Returns the room for results at this node, or says that the sender has none.",
+    )
+    .documented(Group::Internal, "0.5.0", "O(1)")
+    .flags(INTERNAL)
+    .arguments(&[Argument::word("none", "NONE").optional()]),
     command(
         CommandId::RRelay,
         "rrelay",

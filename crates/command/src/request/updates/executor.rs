@@ -213,7 +213,20 @@ fn check_growth(
         }
         reserve::pending_growth(update, room, update.growth, update.growth)?;
     }
-    if update.growth > SMALL_BYTES { check_room_of_replicas(update, scope) } else { Ok(()) }
+    if update.growth <= SMALL_BYTES {
+        return Ok(());
+    }
+    // Another replica may have become full since the batch began.
+    let is_full = |(position, _): &(usize, Change)| {
+        scope.node.memory.is_slot_full(Slot::of_key(key_at(*position, update, scope)))
+    };
+    if scope.node.memory.is_any_node_full()
+        && update.changes.iter().any(is_full)
+        && action.is_none_or(|action| !action.is_program() || needs_free_memory(action))
+    {
+        return Err(CommandError::text(OUT_OF_MEMORY));
+    }
+    check_room_of_replicas(update, scope)
 }
 
 /// Whether a script or a transaction was let in only because no node was full when its batch began.

@@ -86,6 +86,8 @@ pub enum ServerRequest<'a> {
     Links,
     /// Asks how many bytes a result may add to the keys of the receiver: `RROOM`.
     Room,
+    /// The keys of the sender are far beyond its limit, so it is full: `RROOM NONE`.
+    NoRoom,
     /// The receiver passes a message on to the subscribers at a node that the sender cannot reach:
     /// `RRELAY node CHANNELS|SHARD channel message`.
     Relay(NodeNumber, Message<'a>),
@@ -127,6 +129,7 @@ impl<'a> ServerRequest<'a> {
             Self::Pace(report) => report.encode(out),
             Self::Links => encode_words(&[b"RLINKS"], &[], out),
             Self::Room => encode_words(&[b"RROOM"], &[], out),
+            Self::NoRoom => encode_words(&[b"RROOM", b"NONE"], &[], out),
             Self::Relay(node, message) => {
                 begin_request(&[b"RRELAY"], 4, out);
                 bulk_number(node.0.into(), out);
@@ -165,6 +168,7 @@ impl<'a> ServerRequest<'a> {
             ("RPACE", [cause, millis]) => PaceReport::parse(cause, millis).map(Self::Pace),
             ("RLINKS", []) => Ok(Self::Links),
             ("RROOM", []) => Ok(Self::Room),
+            ("RROOM", [b"NONE"]) => Ok(Self::NoRoom),
             ("RRELAY", [b"ASK" | b"ANSWER", ..]) => RelayRequest::parse(args).map(Self::Relayed),
             ("RRELAY", [node, kind, channel, payload]) => {
                 Ok(Self::Relay(NodeNumber(number_of("node", node)?), publish::parse_message(kind, channel, payload)?))

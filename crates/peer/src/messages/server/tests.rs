@@ -175,7 +175,12 @@ fn reports_of_slowness_keep_their_golden_bytes() {
 #[test]
 fn messages_about_broken_links_keep_their_golden_bytes() {
     let relay = ServerRequest::Relay(NodeNumber(2), Message { is_sharded: false, channel: b"c", payload: b"m" });
-    let requests = [("links", ServerRequest::Links), ("relay", relay), ("room", ServerRequest::Room)];
+    let requests = [
+        ("links", ServerRequest::Links),
+        ("relay", relay),
+        ("room", ServerRequest::Room),
+        ("no-room", ServerRequest::NoRoom),
+    ];
     assert_golden_requests(
         LINKS,
         "request:",
