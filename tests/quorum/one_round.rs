@@ -142,6 +142,36 @@ async fn contention_fails_no_update_and_few_are_refused() {
     }
 }
 
+/// Clients of all nodes pipeline SETs of random keys for ten seconds. Returns how many series were refused, and how
+/// many nodes have proposed some in the last two seconds.
+async fn pipeline_at_all_nodes(cluster: &Arc<TestCluster>, depth: usize, keys: u64) -> (u64, usize) {
+    let (refused_before, began) = (counts(cluster).1, Instant::now());
+    let mut clients = tokio::task::JoinSet::new();
+    for (client, node) in (0..6).zip((0..3).cycle()) {
+        let (mut connection, mut rng) = (cluster.connect(node), SeededRng::new(client));
+        clients.spawn(async move {
+            while began.elapsed() < Duration::from_secs(10) {
+                let sets: Vec<_> = (0..depth).map(|_| format!("SET user:{} v", rng.within(0..keys))).collect();
+                let replies = connection.pipeline(&sets).await;
+                assert!(replies.iter().all(|reply| reply.as_deref() == Some("+OK")), "{replies:?}");
+            }
+        });
+    }
+    let proposed = |node| cluster.node(node).replica().convergence.one_round_updates.load(Ordering::Relaxed);
+    cluster.sleep_ms(8000).await;
+    let before: Vec<_> = cluster.indices().map(proposed).collect();
+    clients.join_all().await;
+    (counts(cluster).1 - refused_before, cluster.indices().filter(|&node| proposed(node) > before[node]).count())
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_pipelines_have_one_proposer_only_while_they_keep_meeting() {
+    let cluster = with_default_timeout(Setup::new(3, (3, 2, 2))).await;
+    let (refused, proposers) = pipeline_at_all_nodes(&cluster, 40, 10_000).await;
+    assert!(refused < 40 && proposers == 1, "{refused} refusals, {proposers} proposers");
+    assert_eq!(pipeline_at_all_nodes(&cluster, 10, 1_000_000).await.1, 3);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_large_collection_that_all_nodes_change_has_one_proposer() {
     let cluster = with_default_timeout(three()).await;

@@ -57,6 +57,7 @@ use compute::script_history::ScriptHistories;
 use forwarding::Target;
 use forwarding::assigner::{Assigner, allows_one_round};
 use forwarding::batch_results::{BatchResults, OwnResults, Resolution};
+use forwarding::crowding::Crowding;
 use forwarding::recent_proposers::RecentProposers;
 use forwarding::rewrites::Rewrites;
 use forwarding::scripts::ForwardedScripts;
@@ -101,6 +102,7 @@ pub struct UpdateEngine {
     round_deadlines: RoundDeadlines,
     departures: Departures,
     missed_keys: MissedKeys,
+    crowding: Crowding,
     overlaps: Overlaps,
     waves: Mutex<Waves<QueuedUpdate>>,
     recent_proposers: RecentProposers,
@@ -132,6 +134,7 @@ impl UpdateEngine {
             round_deadlines: RoundDeadlines::default(),
             departures: Departures::default(),
             missed_keys: MissedKeys::default(),
+            crowding: Crowding::default(),
             overlaps: Overlaps::default(),
             waves: Mutex::default(),
             scripts: ForwardedScripts::default(),

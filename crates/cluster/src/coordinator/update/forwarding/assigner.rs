@@ -2,6 +2,9 @@
 //!
 //! An update goes to the node to which its keys are assigned. Otherwise its client's node proposes it, or else the ring chooses. Keys are
 //! assigned when updates of them conflict, when the order of their messages or deltas matters, and when a proposer caches them.
+//! Long pipelines that keep conflicting are assigned by their family (`crowding.rs`).
+
+use std::slice;
 
 use bytes::Bytes;
 use ringkv_base::codec::LARGE_BULK_BYTES;
@@ -12,6 +15,7 @@ use ringkv_peer::{PeerMessage, PeerRequest, TransactionRequest};
 use ringkv_store::is_commit_record;
 use tokio::time::Instant;
 
+use super::crowding::{Crowding, family_of};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::update::proposer::queue::UpdateGroup;
 use crate::coordinator::update::request::Update;
@@ -66,7 +70,23 @@ impl<'a> Assigner<'a> {
                 && !self.is_behind(own, keys)
                 && self.coordinator.is_well_linked(own, keys)
         };
-        self.assigned(keys).map(Version::node).or_else(|| may_propose().then_some(own))
+        self.assigned_to(update).map(Version::node).or_else(|| may_propose().then_some(own))
+    }
+
+    /// The assignment that holds for an update. That of its family comes first.
+    #[inline]
+    pub(super) fn assigned_to(&self, update: &Update) -> Option<Version> {
+        if self.replica.assignments.is_empty() {
+            return None;
+        }
+        let of_family = self.family_of(update).and_then(|family| self.assigned(slice::from_ref(&family)));
+        of_family.or_else(|| self.assigned(&update.keys))
+    }
+
+    /// With more nodes than replicas, a family has no node that keeps all its keys.
+    #[inline]
+    fn family_of(&self, update: &Update) -> Option<Bytes> {
+        family_of(update).filter(|_| self.prefers_own && self.replica.topology.is_fully_replicated())
     }
 
     /// The assignment that holds for these keys, unless its proposer is in trouble or has restarted.
@@ -105,18 +125,51 @@ impl<'a> Assigner<'a> {
 
     /// Notes that a group begins here. Returns the node to which its keys are assigned.
     #[inline]
-    pub(in crate::coordinator::update) fn note_group(&mut self, group: &UpdateGroup) -> Option<NodeNumber> {
+    pub(in crate::coordinator::update) fn note_group(
+        &mut self,
+        group: &UpdateGroup,
+        crowding: &Crowding,
+    ) -> Option<NodeNumber> {
+        if let Some(family) = self.family_of(&group.updates[0].command)
+            && let Some(proposer) = self.note_family(group, &family, crowding)
+        {
+            return Some(proposer);
+        }
         let id = self.assigned(&group.keys)?;
-        let keys = first_of(&group.keys);
-        let Replica { number, assignments, config, .. } = self.replica;
-        if id.node() == *number {
-            let client_nodes = group.updates.iter().map(|update| update.forwarded_by().unwrap_or(*number));
-            match assignments.count(id, client_nodes, config.request_timeout(), self.now) {
-                Upkeep::MoveTo(node) if self.may_move_to(node, keys) => self.assign_all(self.new_id(node, keys)?, keys),
-                upkeep => self.assign(id, assignments.outdated(id, keys, upkeep != Upkeep::LetExpire, self.now)),
+        self.keep_up(id, group, first_of(&group.keys), true);
+        Some(id.node())
+    }
+
+    /// The same for a group of long pipelines, if their `family` is assigned. That lasts while they meet in the queue.
+    #[inline(never)]
+    fn note_family(&mut self, group: &UpdateGroup, family: &Bytes, crowding: &Crowding) -> Option<NodeNumber> {
+        let family = slice::from_ref(family);
+        let assigned = self.assigned(family);
+        for update in &group.updates {
+            crowding.note_series();
+            if assigned.is_some() && (update.has_waited || group.updates.len() > 1) {
+                crowding.note_meeting();
             }
         }
-        Some(id.node())
+        self.keep_up(assigned?, group, family, crowding.is_crowded());
+        assigned.map(Version::node)
+    }
+
+    /// Counts a group under the assignment `id` of these keys, and renews or moves that if it is this node's.
+    fn keep_up(&mut self, id: Version, group: &UpdateGroup, keys: &[Bytes], is_needed: bool) {
+        let Replica { number, assignments, config, .. } = self.replica;
+        if id.node() != *number || !is_needed {
+            return;
+        }
+        let client_nodes = group.updates.iter().map(|update| update.forwarded_by().unwrap_or(*number));
+        match assignments.count(id, client_nodes, config.request_timeout(), self.now) {
+            Upkeep::MoveTo(node) if self.may_move_to(node, keys) => {
+                if let Some(moved) = self.new_id(node, keys) {
+                    self.assign_all(moved, keys);
+                }
+            }
+            upkeep => self.assign(id, assignments.outdated(id, keys, upkeep != Upkeep::LetExpire, self.now)),
+        }
     }
 
     /// Whether `node` keeps one of these keys, and would have to fetch little of the others.
@@ -141,6 +194,24 @@ impl<'a> Assigner<'a> {
         let id = self.assigned(keys).or_else(|| self.new_id(by_ring()?, keys))?;
         self.assign_all(id, keys);
         Some(id.node())
+    }
+
+    /// The same for a group that was refused in one round, and has these keys. A crowded family is assigned with them.
+    #[cold]
+    pub(in crate::coordinator::update) fn note_refusal(
+        &mut self,
+        group: &UpdateGroup,
+        keys: &[Bytes],
+        crowding: &Crowding,
+    ) -> Option<NodeNumber> {
+        let Some(family) = group.updates.first().and_then(|first| self.family_of(&first.command)) else {
+            return self.note_conflict(keys);
+        };
+        crowding.note_meeting();
+        match crowding.is_crowded() || self.assigned(slice::from_ref(&family)).is_some() {
+            true => self.note_conflict(&[&[family], keys].concat()),
+            false => self.note_conflict(keys),
+        }
     }
 
     /// Has the next updates of the `ordered` ones among these keys proposed here, so that their messages and deltas follow on the same links.

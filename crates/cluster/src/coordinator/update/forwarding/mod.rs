@@ -3,6 +3,7 @@
 pub(super) mod assigner;
 pub(super) mod attempt;
 pub(super) mod batch_results;
+pub(super) mod crowding;
 mod forward;
 mod query;
 pub(super) mod recent_proposers;

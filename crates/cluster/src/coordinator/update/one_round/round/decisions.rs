@@ -212,7 +212,8 @@ impl Round {
             engine.replica.activity.note_conflict(first.key_names());
         }
         if group.is_refused {
-            move_to(engine, &mut queued, assigner.note_conflict(&keys));
+            let proposer = assigner.note_refusal(&queued, &keys, &engine.crowding);
+            move_to(engine, &mut queued, proposer);
         }
         let waits_for = if group.is_refused { Phase::Conflicts } else { Phase::Queue };
         queued.updates.iter_mut().for_each(|update| update.begin_wait(waits_for));

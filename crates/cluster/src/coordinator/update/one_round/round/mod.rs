@@ -260,7 +260,7 @@ impl Round {
                     continue;
                 }
             };
-            let proposer = assigner.note_group(queued);
+            let proposer = assigner.note_group(queued, &engine.crowding);
             move_to(engine, queued, proposer);
             if !queued.updates.is_empty()
                 && let Some(mut group) = computation.add(number, &mut ancestors, &mut self.computed)
