@@ -82,7 +82,7 @@ pub use removal::frequency::combined_frequency;
 pub use removal::last_reads::BriefLookups;
 pub use removal::tombstones::{GcPolicy, GcResult};
 pub use updates::accept::UpdateWrite;
-pub use updates::conditional::ConditionalKey;
+pub use updates::conditional::{ConditionalKey, PREFETCHED_KEYS_MIN};
 pub use updates::edit::{KeyEditor, ascending_slots};
 pub use updates::further_slots::{FurtherSlots, LockingReader};
 pub use updates::intents::is_commit_record;

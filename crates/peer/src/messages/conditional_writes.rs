@@ -30,6 +30,8 @@ const IS_LARGE: u8 = 1 << 5;
 const HAS_LEDGER_ENTRY: u8 = 1 << 6;
 const HAS_NEXT: u8 = 1 << 7;
 const ENTRY_BYTES_MIN: usize = 21;
+/// A group may have many keys, so room is made for so many if the bytes could hold them.
+const USUAL_KEYS_MAX: usize = 128;
 
 /// One key of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,7 +101,7 @@ impl<'a> ConditionalWrite<'a> {
         // The entries hold clients' values, which do not belong in an error.
         let malformed = || wrong_argument("number of the entries that follow", count);
         let expected = parse_number(count).and_then(|count| usize::try_from(count).ok()).ok_or_else(malformed)?;
-        let mut writes = Vec::with_capacity(expected.min(entries.len() / ENTRY_BYTES_MIN));
+        let mut writes = Vec::with_capacity((entries.len() / ENTRY_BYTES_MIN).min(expected.max(USUAL_KEYS_MAX)));
         let mut groups = 0;
         while groups < expected {
             let write = Self::take(&mut entries).ok_or_else(malformed)?;

@@ -31,7 +31,7 @@ use crate::writes::copy::CopyOrigin;
 use crate::{Journal, LocalKvStore, NewRecord, PREFETCH_KEYS_MAX, ascending_slots};
 
 /// The records of a group with so many keys are prefetched. The keys of a smaller group are mostly busy ones, which are in the cache.
-const PREFETCHED_KEYS_MIN: usize = 8;
+pub const PREFETCHED_KEYS_MIN: usize = 8;
 
 /// One key of an update in one round.
 #[derive(Clone, Copy)]

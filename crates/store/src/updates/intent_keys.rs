@@ -3,12 +3,12 @@
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-use fnv::FnvHashMap;
 use ringkv_base::value::wire::put_bytes;
 use ringkv_base::version::Version;
 use smallvec::SmallVec;
 use triomphe::Arc;
 
+use super::FixedMap;
 use crate::changes::entry::Names;
 
 /// The room that is made for a name of unknown length.
@@ -68,7 +68,7 @@ type Ballots = Arc<SmallVec<[Version; 1]>>;
 
 /// By the hash of a key, the ballots of all intents that have it.
 #[derive(Default)]
-pub(super) struct IntentIndex(FnvHashMap<u64, Ballots>);
+pub(super) struct IntentIndex(FixedMap<u64, Ballots>);
 
 impl IntentIndex {
     /// How many keys have an intent.
@@ -135,7 +135,7 @@ mod tests {
     fn the_index_agrees_with_a_list_for_each_key() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut index = IntentIndex::default();
-        let mut lists = FnvHashMap::<u64, Vec<Version>>::default();
+        let mut lists = FixedMap::<u64, Vec<Version>>::default();
         for _ in 0..2000 {
             let ballot = Version::of_writer(Hlc(random.u64(..4)), 1);
             let hashes: Vec<u64> = (0..5).map(|_| random.u64(..8)).collect();

@@ -3,11 +3,12 @@
 use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
-use fnv::{FnvHashMap, FnvHashSet};
+use fnv::FnvHashSet;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
 
+use super::FixedMap;
 use super::intent_keys::{IntentIndex, IntentKeys};
 use super::intents::is_commit_record;
 use super::large_intents::{Large, is_large_record};
@@ -15,7 +16,7 @@ use super::large_intents::{Large, is_large_record};
 /// The intents of a node, by ballot and by key.
 #[derive(Default)]
 pub(super) struct IntentLists {
-    pub(super) by_ballot: FnvHashMap<Version, Intent>,
+    pub(super) by_ballot: FixedMap<Version, Intent>,
     pub(super) by_key: IntentIndex,
     pub(super) large_count: usize,
 }
@@ -43,7 +44,7 @@ pub(super) struct Intent {
     /// The transaction that was in its way when it began. Then it gets no promise here, and is in nobody's way.
     pub(super) refused_for: Option<Version>,
     /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
-    pub(super) covered: RefCell<FnvHashMap<Version, bool>>,
+    pub(super) covered: RefCell<FixedMap<Version, bool>>,
     /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
     pub(super) reported: RefCell<FnvHashSet<Vec<Version>>>,
     /// When its own keys were last returned to be settled.
@@ -168,10 +169,10 @@ impl IntentLists {
 
     /// The other intents of a key that the transaction under `ballot` may not override, if it is one.
     pub(super) fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
-        let own = self.by_ballot.get(&ballot);
+        let own = move || self.by_ballot.get(&ballot);
         let others = self.by_key.ballots(hash).iter().filter(move |&&other| other != ballot);
         others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
-            intent.refused_for.is_none() && !own.is_some_and(|own| own.covers_cached(*other, intent))
+            intent.refused_for.is_none() && !own().is_some_and(|own| own.covers_cached(*other, intent))
         })
     }
 

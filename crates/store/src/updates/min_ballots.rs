@@ -6,10 +6,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use fnv::FnvHashMap;
 use parking_lot::Mutex;
 use ringkv_base::ring::{SLOT_COUNT, Slot};
 use ringkv_base::version::Hlc;
+
+use super::FixedMap;
 
 /// How many keys have a minimum ballot of their own at most. Further ones raise that of their slot.
 const KEYS_MAX: usize = 1 << 20;
@@ -18,7 +19,7 @@ const KEYS_MAX: usize = 1 << 20;
 pub(super) struct MinBallots {
     by_slot: Box<[AtomicU64]>,
     /// By the hash of the key. It is empty unless `is_by_key`, which changes only under its lock.
-    by_key: Mutex<FnvHashMap<u64, (Slot, Hlc)>>,
+    by_key: Mutex<FixedMap<u64, (Slot, Hlc)>>,
     is_by_key: AtomicBool,
 }
 

@@ -18,3 +18,6 @@ pub(super) mod promise;
 mod promise_table;
 mod reservations;
 pub(super) mod value_cache;
+
+/// A table whose keys no client chooses. Its order is the same in each process, so a seed of the simulation repeats.
+type FixedMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;

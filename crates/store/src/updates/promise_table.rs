@@ -2,11 +2,12 @@
 //!
 //! The keys of a transaction get nearly the same promise, so what they have in common is stored once.
 
-use fnv::FnvHashMap;
 use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
 use slab::Slab;
+
+use super::FixedMap;
 
 /// A table that has room for more promises than this gives it back once they have ended.
 const CAPACITY_KEPT: usize = 2048;
@@ -27,7 +28,7 @@ pub(crate) struct Promise {
 
 #[derive(Default)]
 pub(super) struct PromiseTable {
-    rows: FnvHashMap<u64, Row>,
+    rows: FixedMap<u64, Row>,
     templates: Slab<Template>,
     /// The template of the last row that was added.
     last: u32,
@@ -150,7 +151,7 @@ mod tests {
     fn it_agrees_with_a_map_and_leaves_no_template_behind() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut table = PromiseTable::default();
-        let mut map = FnvHashMap::default();
+        let mut map = FixedMap::default();
         for _ in 0..5000 {
             let hash = random.u64(..16);
             let new = Promise { is_held: random.bool(), ..promise(random.u64(..2), random.u16(..100)) };

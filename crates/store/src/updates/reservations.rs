@@ -1,15 +1,14 @@
 //! The keys of this node's own updates in one round, from their ballots to their decisions: see `conditional.rs`.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use foldhash::fast::FixedState;
 use parking_lot::Mutex;
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::version::Version;
 use smallvec::SmallVec;
 
+use super::FixedMap;
 use super::held_base::HeldBase;
 
 /// How many locks the reservations are spread over.
@@ -23,7 +22,7 @@ pub(crate) struct Reservations([Shard; SHARDS]);
 #[derive(Default)]
 struct Shard {
     /// Where rounds overlap, a key has several, in ascending order.
-    ballots: Mutex<HashMap<u64, SmallVec<[Version; 1]>, FixedState>>,
+    ballots: Mutex<FixedMap<u64, SmallVec<[Version; 1]>>>,
     /// Whether there are any. The lock of a slot makes that visible for the keys of this slot.
     is_used: AtomicBool,
 }

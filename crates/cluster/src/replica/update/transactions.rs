@@ -218,6 +218,8 @@ impl Replica {
         let have_quorums = |slots: Vec<Slot>| slots.into_iter().all(has_quorum);
         keys.all(|key| match is_large_record(key) {
             true => self.syncing.count() == 0 && self.store.large_intents().slots_of(key).is_some_and(have_quorums),
+            // Where all slots are alike, looking one up would only miss the cache.
+            false if self.topology.is_fully_replicated() && self.syncing.count() == 0 => has_quorum(Slot::FIRST),
             false => has_quorum(Slot::of_key(key)),
         })
     }

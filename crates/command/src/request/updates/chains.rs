@@ -120,8 +120,8 @@ impl Chains {
         for (number, chain) in self.all.iter_mut().enumerate() {
             let members = chain.series_len();
             if members > 1 {
-                let (positions, updates): (Vec<_>, Vec<_>) = chain.waiting.drain(..members).unzip();
-                let members = Arc::new(updates);
+                let positions = chain.waiting.range(..members).map(|(position, _)| *position).collect();
+                let members: Arc<Vec<_>> = Arc::new(chain.waiting.drain(..members).map(|(_, update)| update).collect());
                 pieces.push(Update::series(Arc::clone(&members), members[0].protocol));
                 self.sent.push(Piece::Series { chain: number, positions, members });
                 continue;

@@ -138,7 +138,11 @@ impl Context<'_> {
     /// of its batch. As an update it travels with them. If it cannot be one, it begins the next batch.
     pub(crate) fn follow_with(&mut self, slot: Slot, positions: &[usize]) -> Flow {
         let others = positions[1..].iter().map(|&position| Slot::of_key(self.request.arg(position)));
-        if !self.may_join_chain(positions, &ascending_slots(std::iter::once(slot).chain(others))) {
+        let may_join = match positions {
+            [_] => self.may_join_chain(positions, &[slot]),
+            _ => self.may_join_chain(positions, &ascending_slots(std::iter::once(slot).chain(others))),
+        };
+        if !may_join {
             return Flow::Barrier;
         }
         let spec = self.batch.timer.current();

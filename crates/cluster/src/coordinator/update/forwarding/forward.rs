@@ -112,8 +112,7 @@ impl UpdateEngine {
         let own = self.replica.number;
         let now = Instant::now();
         // A replica may have refused a write that has met others, but the updates of assigned keys meet in one queue.
-        let sender =
-            carrier.and_then(|update| Some(Assigner::new(&self.coordinator, now).assigned_to(update)?.node()));
+        let sender = carrier.and_then(|update| Some(Assigner::new(&self.coordinator, now).assigned_to(update)?.node()));
         let mut proposers =
             self.recent_proposers.of(updated, own, self.replica.config.request_timeout() / RECENT_DIVISOR, now);
         proposers.retain(|&node| Some(node) != sender);

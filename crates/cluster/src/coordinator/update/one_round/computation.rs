@@ -9,7 +9,7 @@ use ringkv_base::timeouts::REPLY_TIMEOUTS;
 use ringkv_base::value::Value;
 use ringkv_base::version::{Base, Version};
 use ringkv_peer::Payload;
-use ringkv_store::StoredRecord;
+use ringkv_store::{PREFETCH_KEYS_MAX, PREFETCHED_KEYS_MIN, StoredRecord};
 use tokio::time::Instant;
 
 use super::group::{Computed, Group, Messages, RoundKey};
@@ -180,7 +180,11 @@ impl<'a> Computation<'a> {
     fn run(&mut self, group: &mut UpdateGroup, ancestors: &Ancestors) -> bool {
         let now = self.workspace.now;
         self.bases.clear();
-        self.workspace.begin_group(group.keys.iter().map(|name| {
+        self.bases.reserve(group.keys.len());
+        self.workspace.begin_group(group.keys.iter().enumerate().map(|(position, name)| {
+            if position.is_multiple_of(PREFETCH_KEYS_MAX) && group.keys.len() >= PREFETCHED_KEYS_MIN {
+                prefetch(&self.engine.replica, &group.keys[position..]);
+            }
             let slot = if group.keys.len() == 1 { group.updates[0].command.slot } else { Slot::of_key(name) };
             let (base, record) = base_of(&self.engine.replica, ancestors, slot, name, now);
             self.bases.push(base);
@@ -261,6 +265,13 @@ impl<'a> Computation<'a> {
             && !self.is_claimed(&further)
             && self.engine.acquire_keys(&further, last_arrival, ancestors)
     }
+}
+
+/// Begins to load the records of the first of these keys.
+#[inline(never)]
+fn prefetch(replica: &Replica, keys: &[Bytes]) {
+    let keys = keys.iter().take(PREFETCH_KEYS_MAX).map(|key| &key[..]);
+    replica.store.prefetch(keys, &mut [Slot::FIRST; PREFETCH_KEYS_MAX]);
 }
 
 /// What a key holds after these ancestors, and its record if that is live.

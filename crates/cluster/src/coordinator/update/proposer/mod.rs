@@ -70,7 +70,11 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             threads.on_any(|| one_round::schedule(&engine));
         } else {
             let mut assigner = Assigner::new(&engine.coordinator, Instant::now());
-            groups.extend(one_round::next_groups(&engine).into_iter().inspect(|group| _ = assigner.note_group(group, &engine.crowding)));
+            groups.extend(
+                one_round::next_groups(&engine)
+                    .into_iter()
+                    .inspect(|group| _ = assigner.note_group(group, &engine.crowding)),
+            );
         }
         for (keys, cause) in unsettled {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
