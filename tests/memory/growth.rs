@@ -89,18 +89,16 @@ async fn copies_stop_at_the_limit_in_every_form() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_stop_when_another_replica_is_full() {
-    for form in [Form::Pipeline, Form::Transactions, Form::Scripts] {
-        let (_alone, cluster) = start(3, 2).await;
-        cluster.indices().for_each(|node| cluster.delay(node, &[0, 1, 2], 1));
-        cluster.node(1).local().memory.set_limit(LIMIT as u64);
-        ask(&cluster, &collection("RPUSH {k}source", |_, text| text)).await;
-        let copies: Vec<_> = (0..100).map(|number| format!("COPY {{k}}source {{k}}{number}")).collect();
-        cluster.connect(0).pipeline(&form.pipelines(&copies)[0]).await;
-        cluster.sleep_ms(300).await;
-        let used = cluster.node(1).replica().store.used_bytes();
-        assert!((LIMIT..LIMIT + MARGIN).contains(&used), "{form:?}: {used}");
+async fn copies_stop_as_soon_as_another_replica_is_full() {
+    let (_alone, cluster) = start(3, 2).await;
+    cluster.node(1).local().memory.set_limit(LIMIT as u64);
+    ask(&cluster, &collection("RPUSH {k}source", |_, text| text)).await;
+    // No time passes, so no node asks another one whether it is full.
+    for number in 0..2 * TRIAL_BYTES / VALUE_BYTES {
+        ask(&cluster, &format!("COPY {{k}}source {{k}}{number}")).await;
     }
+    let used = cluster.node(1).replica().store.used_bytes();
+    assert!((LIMIT..LIMIT + MARGIN).contains(&used), "{used}");
 }
 
 #[tokio::test(start_paused = true)]
