@@ -263,6 +263,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ProposerIsReadAlone
         | Mutation::OwnCopiesAreReadOnce
         | Mutation::KeysAreReadOnce
+        | Mutation::YoungKeysCount
+        | Mutation::ResolvedKeysAreOld
         | Mutation::WatchIgnoresTombstone
         | Mutation::WatchedTombstoneIsDropped
         | Mutation::OperationsGoSideBySide

@@ -19,7 +19,8 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::VersionIsNotChecked => a_replica_reads_a_write_that_it_has_missed,
         Mutation::ProposerVouchesForAnyWrite => a_plain_write_at_a_proposer_is_not_read_before_it_has_a_quorum,
         Mutation::ProposerIsReadAlone => a_proposer_that_lacks_its_acks_is_not_read,
-        Mutation::KeysAreReadOnce => keys_with_different_replicas_are_read_at_one_moment,
+        Mutation::KeysAreReadOnce | Mutation::YoungKeysCount => keys_with_different_replicas_are_read_at_one_moment,
+        Mutation::ResolvedKeysAreOld => a_transaction_that_ends_during_a_read_is_seen_whole,
         Mutation::OwnCopiesAreReadOnce => keys_with_the_same_replicas_are_read_at_one_moment,
         Mutation::InvalidationOvertakesWrite => the_write_of_an_invalidation_is_found_at_any_node,
         _ => return None,
@@ -229,10 +230,54 @@ fn values(reply: Option<String>) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn keys_with_different_replicas_are_read_at_one_moment() {
     let (cluster, [near, far]) = near_and_far().await;
-    let mut reader = send(&cluster, 0, &format!("MGET {near} {far}")).await;
+    let mget = format!("MGET {near} {far}");
+    // The first read brings the counts of the peers.
+    cluster.call(0, &mget).await;
+    let mut reader = send(&cluster, 0, &mget).await;
     assert!(cluster.set(1, &near, "first").await.is_done());
     assert!(cluster.set(3, &far, "second").await.is_done());
     assert_eq!(values(reader.reply().await), ["first", "second"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_with_different_replicas_take_a_second_round_trip_only_while_one_is_young() {
+    const DELAY_MS: u64 = 10;
+    let cluster = majorities(5, 3).with(|config| config.request_timeout_ms = 1000).start().await;
+    cluster.indices().for_each(|node| cluster.delay(node, &cluster.running(), DELAY_MS));
+    let keys: Vec<_> = (0..10).map(|number| format!("k{number}")).collect();
+    let mget = format!("MGET missing {}", keys.join(" "));
+    for value in ["old", "new"] {
+        cluster.call_all(1, &keys.iter().map(|key| format!("SET {key} {value}")).collect::<Vec<_>>()).await;
+        cluster.sleep_ms(500).await;
+        for round_trips in [2, 1, 1] {
+            let began = cluster.elapsed_ms();
+            let reply = cluster.connect(0).last_reply(&[&mget]).await;
+            assert_eq!(reply.matches(value).count(), keys.len(), "{reply}");
+            assert_eq!((cluster.elapsed_ms() - began) / (2 * DELAY_MS), round_trips, "{value}");
+        }
+    }
+}
+
+/// The far replicas have had their write since before their counts, and the near ones get theirs only after they have looked.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_ends_during_a_read_is_seen_whole() {
+    let setup = majorities(6, 3).with(|config| (config.virtual_nodes, config.request_timeout_ms) = (64, 8000));
+    let cluster = setup.start().await;
+    let [near, far] = [[0, 1, 2], [3, 4, 5]].map(|nodes| cluster.key_kept_by(&nodes));
+    assert_eq!(cluster.call(3, &format!("MSET {far} old {near} old")).await, ClientReply::value("+OK"));
+    cluster.sleep_ms(500).await;
+    cluster.delay(3, &[1, 2], 100);
+    let _writer = send(&cluster, 3, &format!("MSET {far} new {near} new")).await;
+    cluster.delay(3, &[0], 100);
+    while [3, 4, 5].iter().any(|&node| cluster.value_at(node, &far).as_deref() != Some("new")) {
+        assert!(cluster.elapsed_ms() < 60_000, "the transaction writes nothing");
+        cluster.sleep_ms(1).await;
+    }
+    cluster.delay(3, &[0], 0);
+    cluster.call(0, &format!("MGET {{{near}}}other {{{far}}}other")).await;
+    cluster.delay(0, &[3, 4, 5], 500);
+    let found = values(send(&cluster, 0, &format!("MGET {near} {far}")).await.reply().await);
+    assert_eq!(found[0], found[1]);
 }
 
 /// The node and its peer each have `k` without `{k}b`, though a reader has seen them take effect in the other order.

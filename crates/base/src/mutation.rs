@@ -377,6 +377,10 @@ mutations! {
     KeysAreReadOnce,
     /// Keys count as of one moment although the own copies have changed while another replica checked them.
     OwnCopiesAreReadOnce,
+    /// Keys that were read in one pass count as of one moment although a peer has found one of them young.
+    YoungKeysCount,
+    /// The end of an intent does not make its keys young.
+    ResolvedKeysAreOld,
     /// A replica confirms any version that a read has found at another one.
     VersionIsNotChecked,
     /// A proposer tells a read that any record which it has stamped is decided.

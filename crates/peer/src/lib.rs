@@ -84,7 +84,7 @@ pub use local_node::{LocalNode, ReplyHold, UserDirectory};
 pub use messages::backlog_request::{BacklogRequest, RecordAccess};
 pub use messages::backlog_request::{SnapshotHeader, ValueChanges, VersionDelta};
 pub use messages::batched_writes::BatchedWrite;
-pub use messages::checks::{CheckRequest, CheckedKey, Difference};
+pub use messages::checks::{CheckRequest, CheckedKey, DatedAnswer, Difference};
 pub use messages::conditional_writes::ConditionalWrite;
 pub use messages::digest::{Digest, DigestScope, DigestState};
 pub use messages::disk_request::{DiskReport, DiskRequest, LogState};

@@ -18,7 +18,8 @@
 //! * As a proposer it takes no library with a call, so a change between two FCALLs of a transaction holds for both
 //!   (`command/services/transaction/arrangement.rs`).
 //! * It gives no early answer to a check, so checks for it have no id (`coordinator/reads/checks.rs`).
-//! * It looks at each key of a check once, so several keys take a second check (`coordinator/reads/strict.rs`).
+//! * It looks at each key of a check once, and does not know `RCHECK SINCE`, so several keys take a second check
+//!   (`coordinator/reads/strict.rs`, `coordinator/reads/one_pass.rs`).
 //! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
 //!   (`coordinator/batch/counted_reads.rs`).
 //! * It knows no numbers of messages, so none has one, is held or is deposited while it is left

@@ -7,19 +7,23 @@
 //! The replies on a link keep their order, so this one may wait behind acks that wait for the disk. If the request has
 //! an id, the replica then also sends an *early answer* on its own link: `RCHECK EARLY differences id`.
 //!
+//! `RCHECK SINCE entries count` also asks which of the keys are young, by a count that the replica has given out. Its reply is a *dated answer*.
+//!
 //! ```text
+//! dated      = count:u64 young:u32 position:u32... difference...
 //! entry      = version flags:u8 key:bytes          flags = is-live + 2 is-no-use + 4 is-read-twice
 //! difference = position:u32 has-state:u8 [state]
 //! state      = version is-live:u8
 //! ```
 
+use bytes::{Buf, BufMut};
 use ringkv_base::binary::{
     put_bytes, put_count, put_version, take_all, take_bytes, take_count, take_flag, take_version,
 };
 use ringkv_base::codec::reply;
 use ringkv_base::version::{Base, Version};
 
-use super::wire::{ParseError, bulk_version, parse_version, wrong_arguments};
+use super::wire::{ParseError, bulk_number, bulk_version, number_of, parse_version, wrong_arguments};
 
 /// A request about a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +34,13 @@ pub enum CheckRequest<'a> {
         entries: &'a [u8],
         /// Names the check in an early answer. Without an id there is none.
         id: Option<Version>,
+    },
+    /// Asks the same, and which of the keys have changed since the receiver has given out a count.
+    Since {
+        /// The encoded [`CheckedKey`]s.
+        entries: &'a [u8],
+        /// That of an earlier [`DatedAnswer`], or 0.
+        count: u64,
     },
     /// Answers a check ahead of its reply.
     EarlyAnswer {
@@ -45,6 +56,7 @@ impl<'a> CheckRequest<'a> {
         match *args {
             [b"KEYS", entries] => Ok(Self::Keys { entries, id: None }),
             [b"KEYS", entries, id] => Ok(Self::Keys { entries, id: Some(parse_version(id)?) }),
+            [b"SINCE", entries, count] => Ok(Self::Since { entries, count: number_of("count", count)? }),
             [b"EARLY", differences, id] => Ok(Self::EarlyAnswer { differences, id: parse_version(id)? }),
             _ => Err(wrong_arguments(b"RCHECK")),
         }
@@ -54,12 +66,15 @@ impl<'a> CheckRequest<'a> {
         let (header, argument, id): (&[u8], _, _) = match self {
             Self::Keys { entries, id: None } => (b"*3\r\n$6\r\nRCHECK\r\n$4\r\nKEYS\r\n", entries, None),
             Self::Keys { entries, id } => (b"*4\r\n$6\r\nRCHECK\r\n$4\r\nKEYS\r\n", entries, id),
+            Self::Since { entries, .. } => (b"*4\r\n$6\r\nRCHECK\r\n$5\r\nSINCE\r\n", entries, None),
             Self::EarlyAnswer { differences, id } => (b"*4\r\n$6\r\nRCHECK\r\n$5\r\nEARLY\r\n", differences, Some(id)),
         };
         out.extend_from_slice(header);
         reply::bulk(out, argument);
         if let Some(id) = id {
             bulk_version(id, out);
+        } else if let Self::Since { count, .. } = self {
+            bulk_number(count, out);
         }
     }
 }
@@ -84,6 +99,38 @@ pub struct Difference {
     pub position: usize,
     /// What the other replica holds instead; `None` if it has reported no state that can be compared.
     pub shown: Option<Base>,
+}
+
+/// The reply to [`CheckRequest::Since`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DatedAnswer {
+    /// The count for later requests.
+    pub count: u64,
+    /// The positions of the keys that may have changed since the count in the request.
+    pub young: Vec<usize>,
+    /// The keys that the replica has not confirmed.
+    pub differences: Vec<Difference>,
+}
+
+impl DatedAnswer {
+    /// The bytes of the reply.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        out.put_u64(self.count);
+        put_count(self.young.len(), &mut out);
+        self.young.iter().for_each(|&position| put_count(position, &mut out));
+        self.differences.iter().for_each(|difference| difference.encode(&mut out));
+        out
+    }
+
+    /// `None` if the reply is malformed.
+    #[must_use]
+    pub fn decode(mut reply: &[u8]) -> Option<Self> {
+        let count = reply.try_get_u64().ok()?;
+        let young = (0..take_count(&mut reply)?).map(|_| take_count(&mut reply)).collect::<Option<_>>()?;
+        Some(Self { count, young, differences: Difference::decode_all(reply)? })
+    }
 }
 
 impl<'a> CheckedKey<'a> {

@@ -4,7 +4,7 @@ use ringkv_base::version::Base;
 
 use super::golden::CHECKS;
 use super::golden_tests::{assert_golden, assert_golden_requests, version};
-use crate::{CheckRequest, CheckedKey, Difference, PeerRequest};
+use crate::{CheckRequest, CheckedKey, DatedAnswer, Difference, PeerRequest};
 
 fn state() -> Base {
     Base { version: version(5), is_live: true }
@@ -19,6 +19,7 @@ fn a_request_keeps_its_bytes_and_a_part_of_one_is_refused() {
     let requests = [
         ("keys", CheckRequest::Keys { entries: &entries, id: None }),
         ("keys-with-id", CheckRequest::Keys { entries: b"", id: Some(version(9)) }),
+        ("since", CheckRequest::Since { entries: b"", count: 12 }),
         ("early-answer", CheckRequest::EarlyAnswer { differences: b"", id: version(9) }),
     ];
     let mut requests = Vec::from(requests.map(|(name, check)| (name, PeerRequest::Check(check))));
@@ -46,4 +47,14 @@ fn a_reply_keeps_its_bytes() {
     let read = |bytes: &[u8]| Difference::decode_all(bytes).unwrap();
 
     assert_golden(CHECKS, "differences:", &[("two", differences)], write, read);
+}
+
+#[test]
+fn a_dated_answer_is_read_back_unless_it_is_cut() {
+    let answer =
+        DatedAnswer { count: 7, young: vec![1, 300], differences: vec![Difference { position: 2, shown: None }] };
+    let bytes = answer.encode();
+    assert_eq!(bytes, [0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 1, 44, 0, 0, 0, 2, 0]);
+    assert_eq!(DatedAnswer::decode(&bytes), Some(answer));
+    assert!((0..20).chain(21..bytes.len()).all(|end| DatedAnswer::decode(&bytes[..end]).is_none()));
 }

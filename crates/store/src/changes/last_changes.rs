@@ -1,4 +1,4 @@
-//! Tells how far the log has to be synced before a reply may show a key.
+//! Tells when a key has last changed: how far the log has to be synced before a reply may show it, or whether it is young.
 //!
 //! A table with a row for each key would grow with the store. So names share a fixed number of rows, and a read now and
 //! then waits for the change of another name. The rows go by name and not by slot, or else a busy queue would hold up
@@ -13,7 +13,7 @@ use ringkv_base::database::name_of;
 /// With a hundred keys written in each sync, one read in 160 shares its row with one of them.
 const ROWS: usize = 1 << 14;
 
-/// The sequence numbers of the latest changes. Only the holder of the journal's lock notes any, so none goes back.
+/// The numbers of the latest changes. None goes back.
 pub(super) struct LastChanges {
     /// For each row, the number of the latest change of a key with one of its names.
     of_names: Box<[AtomicU64]>,
@@ -31,11 +31,11 @@ impl Default for LastChanges {
 impl LastChanges {
     #[inline]
     pub(super) fn note_key(&self, key: &[u8], number: u64) {
-        self.row_of(name_of(key)).store(number, Ordering::Release);
+        self.row_of(name_of(key)).fetch_max(number, Ordering::Release);
     }
 
     pub(super) fn note_all_keys(&self, number: u64) {
-        self.of_all_keys.store(number, Ordering::Release);
+        self.of_all_keys.fetch_max(number, Ordering::Release);
     }
 
     /// A number that is not below that of the latest change of this name, in any database.

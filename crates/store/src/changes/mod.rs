@@ -12,3 +12,4 @@ pub(super) mod observers;
 pub(super) mod recent;
 pub(super) mod replay;
 pub(super) mod watched_keys;
+pub(super) mod young_keys;

@@ -1,4 +1,4 @@
-//! The observers of changes of keys: the journal, feeds, captures, WAIT, clients of any node that track or watch keys, and subscribers to expiries and evictions.
+//! The observers of changes of keys: the journal, feeds, captures, WAIT, reads in one pass, clients of any node that track or watch keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 
@@ -23,6 +23,7 @@ use super::change::{Cause, Change};
 use super::feed::ChangedKeys;
 use super::recent::RecentChanges;
 use super::watched_keys::{WatchedKeys, watch_hash};
+use super::young_keys::YoungKeys;
 use crate::writes::commit::CommitRules;
 use crate::{DroppedRecords, LocalKvStore, StoredRecord};
 
@@ -37,7 +38,8 @@ const CAPTURES: usize = 16;
 const SNAPSHOTS: usize = 32;
 const WATCHED_KEYS: usize = 64;
 const RECENT_CHANGES: usize = 128;
-const TRACKER: usize = 256;
+const YOUNG_KEYS: usize = 256;
+const TRACKER: usize = 512;
 
 /// The observers of a store.
 #[derive(Default)]
@@ -49,6 +51,8 @@ pub struct Observers {
     captures: Captures,
     /// Where they are noted for WAIT.
     recent_changes: RecentChanges,
+    /// Where they are noted for reads in one pass.
+    pub young_keys: YoungKeys,
     /// The clients that track keys.
     pub tracking: Tracking,
     /// The other nodes whose clients do.
@@ -77,6 +81,12 @@ impl Observers {
 
     pub(super) fn add_journal(&self) {
         self.present.fetch_or(JOURNAL, Ordering::Relaxed);
+    }
+
+    pub(super) fn add_young_keys(&self) {
+        if self.present.load(Ordering::SeqCst) & YOUNG_KEYS == 0 {
+            self.present.fetch_or(YOUNG_KEYS, Ordering::SeqCst);
+        }
     }
 
     /// Adds or removes feeds. The lock of each slot that they list afterwards makes writers see this.
@@ -250,6 +260,9 @@ impl CommitRules {
         }
         if present & RECENT_CHANGES != 0 && self.is_replicated() {
             observers.recent_changes.note(change);
+        }
+        if present & YOUNG_KEYS != 0 {
+            observers.young_keys.note_key(change.key());
         }
         if present & CAPTURES != 0 {
             observers.captures.note(change);

@@ -187,6 +187,7 @@ impl LocalKvStore {
             if table.has_applied(marker) {
                 continue;
             }
+            self.observers().young_keys.note_all_keys();
             let live_before = table.stats.live;
             if let Some(captures) = self.observers().captures() {
                 let mut dropped = DroppedRecords::default();

@@ -365,12 +365,24 @@ impl LocalKvStore {
                 // An intent that a restart brings back is settled.
                 journal.append_optional(&Entry::Resolved { ballot, has_settled });
             }
-            if let Some(intent) = lists.remove(ballot)
-                && has_settled
-            {
+            let Some(intent) = lists.remove(ballot) else { return };
+            self.note_end(&intent);
+            if has_settled {
                 lists.remove_settled(ballot, &intent);
             }
         });
+    }
+
+    /// Makes the keys of an intent young. Its writes may have been here for long, but only now are those of other nodes, too.
+    #[inline]
+    fn note_end(&self, intent: &Intent) {
+        let young_keys = &self.observers().young_keys;
+        if young_keys.is_in_use() && !is_on(Mutation::ResolvedKeysAreOld) {
+            match intent.large {
+                Some(_) => young_keys.note_all_keys(),
+                None => intent.keys.names().for_each(|key| young_keys.note_key(key)),
+            }
+        }
     }
 
     /// Forgets a transaction that has settled others for these of their keys, and takes the keys out of their intents.
@@ -380,6 +392,7 @@ impl LocalKvStore {
             |ballot| self.journal().map(|log| log.append(&Entry::Resolved { ballot, has_settled: false }));
         self.intents.change(|lists| {
             let Some(settling) = lists.remove(ballot) else { return };
+            self.note_end(&settling);
             for (other, mut intent) in lists.remove_settled(ballot, &settling) {
                 let left = intent.keys.names().filter(|key| !released.contains(&self.hashed(key).hash));
                 intent.keys = self.intent_keys(left);

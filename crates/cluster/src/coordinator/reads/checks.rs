@@ -10,11 +10,12 @@ use ringkv_base::ring::{NodeNumber, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
 use ringkv_peer::{
-    CheckRequest, CheckedKey, Departure, Difference, Health, PeerMessage, PeerReply, PeerRequest, Release,
+    CheckRequest, CheckedKey, DatedAnswer, Departure, Difference, Health, PeerMessage, PeerReply, PeerRequest,
+    PeerResponse, Release,
 };
 use tokio::sync::oneshot;
 
-use super::check_groups::Group;
+use super::check_groups::{Answer, ChangeCount, Group};
 use crate::coordinator::batch::message_builder::SHARED_BYTES_MAX;
 use crate::coordinator::writes::write_coalescer::gather;
 use crate::coordinator::{ConsistentHashingKvStore, Operation};
@@ -94,18 +95,26 @@ fn rank_peers(ConsistentHashingKvStore { replica, peers, .. }: &ConsistentHashin
     ranks.into_iter().map(|(.., node)| node).collect()
 }
 
-/// Adds keys to the next check by a peer. The receiver gets their differences, or an error if that peer does not reply.
+/// The last count that this peer has given out.
+pub(super) fn last_count_of(coordinator: &ConsistentHashingKvStore, peer: NodeNumber) -> ChangeCount {
+    coordinator.checks.0.lock().counts.get(&peer).copied().unwrap_or_default()
+}
+
+/// Adds keys to the next check by a peer, which may also ask whether they have changed `since` a count. The receiver gets
+/// an error if that peer does not reply.
 pub(super) fn check<'k>(
     coordinator: &Arc<ConsistentHashingKvStore>,
     to: NodeNumber,
+    since: Option<ChangeCount>,
     keys: impl Iterator<Item = CheckedKey<'k>>,
-) -> oneshot::Receiver<Vec<Difference>> {
-    let (waiter, differences) = oneshot::channel();
+) -> oneshot::Receiver<Answer> {
+    let (waiter, answer) = oneshot::channel();
     let groups = &mut coordinator.checks.0.lock().groups;
-    let open = groups.iter().rposition(|group| group.to == to && group.entries.len() < SHARED_BYTES_MAX);
-    let position = open.unwrap_or_else(|| {
+    let is_open = |group: &Group| group.to == to && group.since == since && group.entries.len() < SHARED_BYTES_MAX;
+    let position = groups.iter().rposition(is_open).unwrap_or_else(|| {
         tokio::spawn(send_next(Arc::clone(coordinator)));
-        groups.push(Group { to, entries: Vec::with_capacity(SHARED_BYTES_MAX / 8), count: 0, waiters: Vec::new() });
+        let entries = Vec::with_capacity(SHARED_BYTES_MAX / 8);
+        groups.push(Group { to, since, entries, count: 0, waiters: Vec::new() });
         groups.len() - 1
     });
     let group = &mut groups[position];
@@ -115,15 +124,16 @@ pub(super) fn check<'k>(
         group.count += 1;
     });
     group.waiters.push((first..group.count, waiter));
-    differences
+    answer
 }
 
 /// Sends the oldest group once no more readers join it, and passes on the reply. Each group has started one such task.
 async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
     gather(|| coordinator.checks.0.lock().groups[0].count).await;
-    let Group { to, entries, mut waiters, .. } = coordinator.checks.0.lock().groups.remove(0);
+    let Group { to, since, entries, mut waiters, .. } = coordinator.checks.0.lock().groups.remove(0);
     let replica = &coordinator.replica;
-    let wants_early_answer = coordinator.node.persistence.syncs_always() && replica.peer_has(to, Release::V0_7);
+    let wants_early_answer =
+        since.is_none() && coordinator.node.persistence.syncs_always() && replica.peer_has(to, Release::V0_7);
     let id = wants_early_answer.then(|| replica.next_id());
     let early_answer = id.map(|id| {
         let (sender, answer) = oneshot::channel();
@@ -131,7 +141,10 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
         (id, answer)
     });
     let mut message = PeerMessage::with_capacity(2 * entries.len());
-    message.push(&PeerRequest::Check(CheckRequest::Keys { entries: &entries, id }));
+    message.push(&PeerRequest::Check(match since {
+        Some(since) => CheckRequest::Since { entries: &entries, count: since.number },
+        None => CheckRequest::Keys { entries: &entries, id },
+    }));
     let exchange = coordinator.peers.exchange(to, message.departing(Departure::OnCall));
     coordinator.peers.send_now();
     let silence = coordinator.silence();
@@ -151,7 +164,7 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
                     !differences.iter().any(|difference| positions.contains(&difference.position))
                 };
                 // A session may have ended.
-                waiters.extract_if(.., is_confirmed).for_each(|(_, waiter)| drop(waiter.send(Vec::new())));
+                waiters.extract_if(.., is_confirmed).for_each(|(_, waiter)| drop(waiter.send(Answer::default())));
                 if waiters.is_empty() {
                     return;
                 }
@@ -159,18 +172,32 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
             }
         },
     };
-    if let Some(response) = response
-        && let [PeerReply::Text(reply)] = &response.replies[..]
-        && let Some(differences) = Difference::decode_all(reply)
-    {
-        for (positions, waiter) in waiters {
-            let own = differences.iter().filter(|difference| positions.contains(&difference.position));
-            let own =
-                own.map(|&Difference { position, shown }| Difference { position: position - positions.start, shown });
-            // The session may have ended.
-            drop(waiter.send(own.collect()));
-        }
+    let Some((differences, young)) = response.and_then(|response| take_reply(&coordinator, to, since, &response))
+    else {
+        return;
+    };
+    for (positions, waiter) in waiters {
+        let own = differences.iter().filter(|difference| positions.contains(&difference.position));
+        let own = own.map(|&Difference { position, shown }| Difference { position: position - positions.start, shown });
+        let has_young_key = young.as_ref().is_none_or(|young| young.iter().any(|young| positions.contains(young)));
+        // The session may have ended.
+        drop(waiter.send(Answer { differences: own.collect(), has_young_key }));
     }
+}
+
+/// Reads the reply to a check, and notes its count. Returns the differences, and the positions of the young keys unless any may be.
+fn take_reply(
+    coordinator: &ConsistentHashingKvStore,
+    from: NodeNumber,
+    since: Option<ChangeCount>,
+    response: &PeerResponse,
+) -> Option<(Vec<Difference>, Option<Vec<usize>>)> {
+    let [PeerReply::Text(reply)] = &response.replies[..] else { return None };
+    let Some(since) = since else { return Some((Difference::decode_all(reply)?, None)) };
+    let DatedAnswer { count, young, differences } = DatedAnswer::decode(reply)?;
+    let count = ChangeCount { incarnation: response.incarnation, number: count };
+    coordinator.checks.0.lock().counts.insert(from, count);
+    Some((differences, (count.incarnation == since.incarnation).then_some(young)))
 }
 
 /// Serves a check of the peer `from`, or its early answer to a check of this node. Returns the reply.
@@ -194,6 +221,14 @@ pub fn serve(
                 answer_early(coordinator, from, id, &keys, differences.clone());
             }
             PeerReply::Text(differences.into())
+        }
+        CheckRequest::Since { entries, count } => {
+            let Some(keys) = CheckedKey::decode_all(entries) else { return malformed() };
+            let replica = &coordinator.replica;
+            let differences = replica.check(&keys, now);
+            let is_young = |&position: &usize| replica.is_young(keys[position].key, keys[position].state, count, now);
+            let young = (0..keys.len()).filter(is_young).collect();
+            PeerReply::Text(DatedAnswer { count: replica.store.count_changes(), young, differences }.encode().into())
         }
         CheckRequest::EarlyAnswer { differences, id } => {
             let Some(differences) = Difference::decode_all(differences) else { return malformed() };

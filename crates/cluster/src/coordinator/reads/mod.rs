@@ -3,6 +3,7 @@
 pub(super) mod check_groups;
 pub(super) mod checks;
 pub(super) mod counted_read;
+mod one_pass;
 pub(super) mod own_copies;
 pub(super) mod read;
 mod read_repair;

@@ -4,7 +4,8 @@
 //! like any key, by the records of a quorum.
 //!
 //! Keys are of *one moment* if they have not changed between two reads of them all. A check can be both: the peer goes through the
-//! keys twice, and this node looks at its copies before and after. Otherwise the second read is a check by two replicas of each key.
+//! keys twice, and this node looks at its copies before and after. If no peer keeps all the keys, one read is enough
+//! unless a key is young (`one_pass.rs`). Otherwise the second read is a check by two replicas of each key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,9 @@ use ringkv_base::util::phases;
 use ringkv_base::version::Base;
 use ringkv_peer::{CheckedKey, Difference, ReadRecord, ReadValue, Release};
 
+use super::check_groups::Answer;
 use super::checks::{check, choose_pairs, choose_peer};
+use super::one_pass::Looks;
 use super::own_copies::{KEYS_AT_ONCE, OwnCopies, OwnCopy, is_quorum_of_two};
 use crate::coordinator::claims::RenewedClaim;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes};
@@ -35,7 +38,8 @@ pub struct StrictReads<'a> {
     generation: u64,
     /// The own copies that a check has not confirmed; `None` if there was no check.
     differences: Option<Vec<Difference>>,
-    /// Whether one check has shown that their outcomes are of one moment.
+    /// Whether their outcomes have to be of one moment, and whether the first pass has shown that.
+    wants_one_moment: bool,
     is_one_moment: bool,
     /// Whether eviction counts them. It does in any case where records have to be read from a quorum.
     is_use: bool,
@@ -45,7 +49,16 @@ impl<'a> StrictReads<'a> {
     /// Prepares `reads` without sending anything. Eviction counts them as uses of their keys.
     pub fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, quorum: Quorum, reads: &'a [Operation]) -> Self {
         let generation = coordinator.replica.topology.generation_after_present_permits();
-        Self { coordinator, quorum, reads, generation, differences: None, is_one_moment: false, is_use: true }
+        Self {
+            coordinator,
+            quorum,
+            reads,
+            generation,
+            differences: None,
+            wants_one_moment: false,
+            is_one_moment: false,
+            is_use: true,
+        }
     }
 
     /// The same reads, which do not keep their keys from being evicted.
@@ -70,6 +83,7 @@ impl<'a> StrictReads<'a> {
     /// The first half of [`Self::read`], for a caller that has read the own `copies` itself: has another replica check
     /// them. Returns whether they are the result, which includes that they are of one moment if that is wanted.
     pub async fn check_copies(&mut self, copies: &OwnCopies, wants_one_moment: bool, now: UnixMs) -> bool {
+        self.wants_one_moment = wants_one_moment;
         let Self { coordinator, reads, is_use, .. } = *self;
         let replica = &*coordinator.replica;
         let Some(_permit) = self.permit_to_check() else { return false };
@@ -83,9 +97,9 @@ impl<'a> StrictReads<'a> {
             is_use,
             is_read_twice: wants_one_moment,
         });
-        let differences = check(coordinator, peer, keys).await;
+        let answer = check(coordinator, peer, None, keys).await;
         phases::waited_for(peer.0);
-        let Ok(mut differences) = differences else { return false };
+        let Ok(Answer { mut differences, .. }) = answer else { return false };
         mark_confirmed(replica, reads, copies, &mut differences);
 
         let is_unchanged = |(read, copy): (&Operation, &OwnCopy)| {
@@ -112,20 +126,56 @@ impl<'a> StrictReads<'a> {
                 }
                 Box::pin(self.check_again(differences, &mut outcomes)).await
             }
-            None => (0..self.reads.len()).collect(),
+            None => {
+                outcomes.resize(self.reads.len(), Outcome::Read(None));
+                let Some(looks) = self.begin_looks() else {
+                    Box::pin(self.read_records((0..self.reads.len()).collect(), &mut outcomes)).await;
+                    return outcomes;
+                };
+                let differences = Box::pin(self.read_in_one_pass(looks, &mut outcomes)).await;
+                if differences.is_empty() {
+                    return outcomes;
+                }
+                Box::pin(self.check_again(differences, &mut outcomes)).await
+            }
         };
-        outcomes.resize(self.reads.len(), Outcome::Read(None));
         Box::pin(self.read_records(left, &mut outcomes)).await;
         outcomes
+    }
+
+    /// Has two replicas look at each key, if that can save a second pass. Where all nodes keep all keys, a check has failed already.
+    fn begin_looks(&self) -> Option<Looks<'a>> {
+        let is_worthwhile = self.wants_one_moment
+            && !self.coordinator.replica.topology.is_fully_replicated()
+            && self.reads.iter().any(|read| read.key != self.reads[0].key);
+        is_worthwhile.then(|| Looks::begin(self.coordinator, self.reads, self.is_use, self.permit_to_check()?))?
+    }
+
+    /// Reads the keys that have no own copy while the replicas look. Returns the own copies that are not confirmed.
+    async fn read_in_one_pass(&mut self, looks: Looks<'_>, outcomes: &mut [Outcome]) -> Vec<Difference> {
+        let mut without_copy = Vec::new();
+        for (position, copy) in looks.copies().iter().enumerate() {
+            match copy {
+                Some(copy) => outcomes[position] = copy.to_outcome(&self.reads[position]),
+                None => without_copy.push(position),
+            }
+        }
+        // The looks have to end by themselves, since they hold up a switch for which the reads may wait.
+        let ((), findings) = tokio::join!(biased; self.read_records(without_copy, outcomes), looks.finish());
+        // A query of a summary is answered later, by another node.
+        let is_found = |&(position, shown): &(usize, Option<Base>)| {
+            shown.is_some() && shown == state_of(&outcomes[position]) && !is_summary(&outcomes[position])
+        };
+        self.is_one_moment =
+            findings.are_all_old && findings.differences.is_empty() && findings.states.iter().all(is_found);
+        findings.differences
     }
 
     /// The position of the first key that may have changed since it was read with these outcomes. All before it are of one moment.
     /// So are the replies that other nodes have made meanwhile from values of which an outcome has only the summary.
     pub async fn first_change(&self, outcomes: &[Outcome]) -> Option<usize> {
         let is_like_first = |(read, outcome): (&Operation, &Outcome)| {
-            read.key == self.reads[0].key
-                && state_of(outcome) == state_of(&outcomes[0])
-                && !matches!(outcome, Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Summary(_)), .. })))
+            read.key == self.reads[0].key && state_of(outcome) == state_of(&outcomes[0]) && !is_summary(outcome)
         };
         if self.is_one_moment || self.reads.iter().zip(outcomes).all(is_like_first) || is_on(Mutation::KeysAreReadOnce)
         {
@@ -178,15 +228,16 @@ impl<'a> StrictReads<'a> {
             } else {
                 let keys =
                     positions.iter().map(|&position| checked_key(&reads[position], &outcomes[position], self.is_use));
-                checks.push((node, check(coordinator, node, keys), positions));
+                checks.push((node, check(coordinator, node, None, keys), positions));
             }
         }
         for (node, reply, positions) in checks {
             let reply = reply.await;
             phases::waited_for(node.0);
             match reply {
-                Ok(found) => differences
-                    .extend(found.into_iter().map(|one| Difference { position: positions[one.position], ..one })),
+                Ok(found) => differences.extend(
+                    found.differences.into_iter().map(|one| Difference { position: positions[one.position], ..one }),
+                ),
                 Err(_) => {
                     differences.extend(positions.into_iter().map(|position| Difference { position, shown: None }));
                 }
@@ -313,6 +364,10 @@ fn state_of(outcome: &Outcome) -> Option<Base> {
     Some(
         found.as_ref().map(|found| Base { version: found.version, is_live: found.value.is_some() }).unwrap_or_default(),
     )
+}
+
+fn is_summary(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Summary(_)), .. })))
 }
 
 #[inline]

@@ -135,6 +135,13 @@ impl Replica {
         self.may_serve_reads(slot).then(|| self.store.read_accepted(slot, key, is_use, now, state))?
     }
 
+    /// Whether a key may have changed since this store has given out `count`. The caller has looked at it, and expects `state`.
+    pub(crate) fn is_young(&self, key: &[u8], state: Base, count: u64, now: UnixMs) -> bool {
+        // In this order, because a value that has expired is noted when it is freed.
+        !state.is_live && self.store.has_expired_value(key, now)
+            || self.store.observers().young_keys.contain(key, count)
+    }
+
     /// Notes that W replicas have shown this version to a read. False if the read must not rely on it.
     #[inline]
     pub(crate) fn mark_if_open(&self, slot: Slot, key: &[u8], version: Version) -> bool {

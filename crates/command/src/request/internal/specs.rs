@@ -68,7 +68,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[Argument::string("marks"), Argument::string("key").multiple()]),
     command(CommandId::RCheck, "rcheck", -3, "Names the keys that have other versions here than the sender has read.")
         .flags(READ.union(Flags::FAST))
-        .arguments(&[Argument::string("word"), Argument::string("entries"), Argument::string("id").optional()]),
+        .arguments(&[
+            Argument::string("word"),
+            Argument::string("entries"),
+            Argument::string("id-or-count").optional(),
+        ]),
     command(CommandId::RValue, "rvalue", -3, "Sends or fetches a large value in parts, or uses it in a request.")
         .flags(WRITE)
         .arguments(&[Argument::string("word"), Argument::string("argument").multiple()]),
