@@ -172,7 +172,9 @@ fn keys_of_different_replicas_are_undone_even_where_no_transaction_spans_nodes()
     };
     let [before, mistake] = ["good", "bad"].map(fill);
     let [before, mistake] = [&before, &mistake].map(|commands| commands.iter().map(String::as_str).collect::<Vec<_>>());
-    for layout in [Layout::of(5), Layout { replication_factor: 1, write_quorum: 1, ..Layout::of(3) }] {
+    // With one copy, each moment of the backup takes the longest pause, which is half of this timeout.
+    let unreplicated = Layout { replication_factor: 1, write_quorum: 1, request_timeout_ms: 1000, ..Layout::of(3) };
+    for layout in [Layout::of(5), unreplicated] {
         let mistake = Mistake::in_cluster(&layout, &before, &mistake);
         mistake.undo("--match *").expect(0, "Put back 40 keys");
         for key in 0..20 {
