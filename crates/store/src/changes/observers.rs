@@ -83,10 +83,12 @@ impl Observers {
         self.present.fetch_or(JOURNAL, Ordering::Relaxed);
     }
 
-    pub(super) fn add_young_keys(&self) {
+    /// Gives out a count, after which every change makes its key young.
+    pub fn count_changes(&self) -> u64 {
         if self.present.load(Ordering::SeqCst) & YOUNG_KEYS == 0 {
             self.present.fetch_or(YOUNG_KEYS, Ordering::SeqCst);
         }
+        self.young_keys.next_count()
     }
 
     /// Adds or removes feeds. The lock of each slot that they list afterwards makes writers see this.

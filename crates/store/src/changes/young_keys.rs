@@ -8,11 +8,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringkv_base::database::name_of;
-use ringkv_base::ring::Slot;
-use ringkv_base::time::UnixMs;
 
 use super::last_changes::LastChanges;
-use crate::LocalKvStore;
 
 /// The count with which each key has last changed. Nothing is noted until the first count is given out.
 #[derive(Default)]
@@ -23,6 +20,12 @@ pub struct YoungKeys {
 }
 
 impl YoungKeys {
+    /// Gives out the next count. The caller has seen to it that changes are reported.
+    pub(super) fn next_count(&self) -> u64 {
+        self.changes.get_or_init(LastChanges::default);
+        self.count.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
     /// Notes a change of what a lookup of this key shows.
     pub(crate) fn note_key(&self, key: &[u8]) {
         if let Some(changes) = self.changes.get() {
@@ -49,29 +52,14 @@ impl YoungKeys {
     }
 }
 
-impl LocalKvStore {
-    /// Gives out a count, after which every change makes its key young.
-    pub fn count_changes(&self) -> u64 {
-        let young_keys = &self.observers().young_keys;
-        young_keys.changes.get_or_init(LastChanges::default);
-        self.observers().add_young_keys();
-        young_keys.count.fetch_add(1, Ordering::SeqCst) + 1
-    }
-
-    /// Whether a key has a value that has expired. That is a change which is noted only when the value is freed.
-    pub fn has_expired_value(&self, key: &[u8], now: UnixMs) -> bool {
-        let table = self.slots[Slot::of_key(key).as_usize()].lock();
-        table.newest(self.hashed(key)).is_some_and(|record| !record.is_tombstone() && !record.is_live(now))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use ringkv_base::record::Record;
+    use ringkv_base::ring::Slot;
+    use ringkv_base::time::UnixMs;
     use ringkv_base::version::{Hlc, Version};
 
-    use super::*;
-    use crate::StoreOptions;
+    use crate::{LocalKvStore, StoreOptions};
 
     #[test]
     fn each_kind_of_change_makes_its_key_young() {
@@ -90,7 +78,7 @@ mod tests {
         ];
         let young_keys = &store.observers().young_keys;
         for (name, change, concerns_others) in changes {
-            let count = store.count_changes();
+            let count = store.observers().count_changes();
             assert!(!young_keys.contain(b"k", count), "before {name}");
             assert!(young_keys.contain(b"k", 0) && young_keys.contain(b"k", count + 1), "unknown counts");
             change();

@@ -19,6 +19,13 @@ pub struct KeyPage {
 }
 
 impl LocalKvStore {
+    /// Whether a key has a value that has expired and is not freed yet.
+    #[must_use]
+    pub fn has_expired_value(&self, key: &[u8], now: UnixMs) -> bool {
+        let table = self.slots[Slot::of_key(key).as_usize()].lock();
+        table.newest(self.hashed(key)).is_some_and(|record| !record.is_tombstone() && !record.is_live(now))
+    }
+
     /// The newest record of a key if it is live. It may still be reverted, so no reply or write may rest on it.
     #[must_use]
     pub fn peek(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<StoredRecord> {

@@ -228,7 +228,9 @@ pub fn serve(
             let differences = replica.check(&keys, now);
             let is_young = |&position: &usize| replica.is_young(keys[position].key, keys[position].state, count, now);
             let young = (0..keys.len()).filter(is_young).collect();
-            PeerReply::Text(DatedAnswer { count: replica.store.count_changes(), young, differences }.encode().into())
+            PeerReply::Text(
+                DatedAnswer { count: replica.store.observers().count_changes(), young, differences }.encode().into(),
+            )
         }
         CheckRequest::EarlyAnswer { differences, id } => {
             let Some(differences) = Difference::decode_all(differences) else { return malformed() };

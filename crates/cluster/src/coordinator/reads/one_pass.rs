@@ -59,7 +59,7 @@ impl<'a> Looks<'a> {
 
         // The moment of the read lies after all these counts, and before all looks.
         let counts: Vec<_> = peers.iter().map(|(peer, _)| last_count_of(coordinator, *peer)).collect();
-        let own_count = replica.store.count_changes();
+        let own_count = replica.store.observers().count_changes();
 
         let mut copies: Vec<_> = reads.iter().map(|_| None).collect();
         let mut are_all_old = true;
