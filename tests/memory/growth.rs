@@ -102,6 +102,27 @@ async fn copies_stop_as_soon_as_another_replica_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_room_again_reports_no_overflow() {
+    let (_alone, cluster) = start(3, 2).await;
+    ask(&cluster, &format!("SETRANGE large {} v", 2 * LIMIT)).await;
+    // The trials meet the questions of the peers at different times.
+    for _ in 0..10 {
+        cluster.node(1).local().memory.set_limit(LIMIT as u64);
+        for _ in 0..2 {
+            assert!(cluster.node(1).local().refuses_writes());
+            cluster.sleep_ms(1).await;
+        }
+        assert!(cluster.node(0).local().refuses_writes());
+        set_key_limit(&cluster, usize::MAX / 4);
+        cluster.wait_until("the room is known", |cluster| !cluster.node(0).local().refuses_writes()).await;
+        for _ in 0..33 {
+            cluster.sleep_ms(10).await;
+            assert!(!cluster.node(0).local().refuses_writes());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn results_of_every_type_stop_at_the_limit() {
     let numbered = |number, text| format!("{number} {text}");
     for nodes in [1, 3] {

@@ -64,6 +64,10 @@ async fn report_overflows(local: &Node, peers: &dyn NodeCommunicator) {
     let replica = &local.replica;
     loop {
         local.memory.overflowed.notified().await;
+        // The notification may be from the last pause, and room may have been made since.
+        if !local.memory.is_full() {
+            continue;
+        }
         for peer in peers.linked(replica.topology.numbers(), replica.number) {
             if replica.peer_has(peer, Release::V0_7) {
                 // If the report is lost, the peer learns the same when it asks.
