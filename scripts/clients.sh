@@ -62,14 +62,17 @@ restart_victim() {
 
 # Makes the victim the master, which is the node that cluster clients use.
 make_victim_master() {
-    local deadline=$((SECONDS + 30)) port
+    local deadline=$((SECONDS + 30)) port has_changed=''
     for port in "${PORTS[@]}"; do
         until [[ $(cli "$port" CLUSTER NODES) =~ :${PORTS[1]}@[0-9]+\ (myself,)?master ]]; do
             ((SECONDS < deadline)) || die "$VICTIM does not become the master"
+            has_changed=1
             if [[ $port == "${PORTS[0]}" ]]; then cli "$((port + 6))" SENTINEL FAILOVER mymaster >/dev/null; fi
             sleep 0.1
         done
     done
+    # The former master closes its clients one request_timeout_ms after the change, which must not be those of the next suite.
+    if [[ -n $has_changed ]]; then sleep 3; fi
 }
 
 # ---- hiredis, in redis-cli ----
