@@ -15,7 +15,7 @@
 #                 A test that needs a tool which the machine lacks is left out. All that is left out is listed at the end.
 #   --list        print the names of the stages that would run
 #
-# The gate leaves out no test. Before it builds anything, it names all tools that are missing, or installs them as root on Debian.
+# The gate leaves out no test. Before its first stage, it names all tools that are missing, or installs them as root on Debian.
 # Client libraries, newer servers and the previous release are installed or built once, in target.
 # The script can run from any directory, without standard input, and several times at once.
 set -euo pipefail
@@ -35,7 +35,11 @@ UNIT_TESTS=(env RUSTC_WRAPPER="$ROOT/scripts/rustc_unit_tests.sh" cargo test --l
 QUICK_TESTS=(cargo test --locked --profile quick --package ringkv-node-tests --package ringkv-base)
 
 # The test binaries that have stages of their own.
-LONG_TESTS=(under_load quorum simulation memory)
+LONG_TESTS=(under_load quorum simulation memory overlap_model)
+# The stage quick runs all tests of real nodes. These long ones, mostly of tools and deployments, get no second run with assertions.
+RELEASE_ONLY_TESTS=({transfer,persistence::cold,pods,chart,process_environment,status,clients}::)
+# These get theirs beside the live servers.
+LIVE_TESTS=(conformance::{a_single_node,names_that_rules,newer})
 # Tests of real nodes spend much of their time waiting, so two can share a core. The maximum bounds the memory of their clusters.
 NODE_TEST_THREADS=$(($(nproc) < 6 ? 2 * $(nproc) : 12))
 
@@ -202,7 +206,8 @@ run_debug_stages() {
     mapfile -t others < <(test_binaries_except nodes "${LONG_TESTS[@]}")
     stage test-build cargo test --locked "${others[@]}" --test=nodes --no-run
     stage tests cargo test --locked "${others[@]}"
-    stage node-tests cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS"
+    stage node-tests cargo test --locked --test nodes -- --test-threads "$NODE_TEST_THREADS" "${RELEASE_ONLY_TESTS[@]/#/--skip=}" \
+        "${LIVE_TESTS[@]/#/--skip=}"
     # Clusters have matched the recorded cases. A single node matches both those and the live server, so clusters need no second run.
     stage live-conformance env RINGKV_REFERENCE="${RINGKV_REFERENCE:-live}" cargo test --locked --test nodes conformance:: -- \
         --skip a_cluster_answers_as_redis --skip more_nodes_than_replicas --test-threads "$NODE_TEST_THREADS"
@@ -216,12 +221,16 @@ run_debug_stages() {
 
 run_release_stages() {
     stage previous-release "$ROOT/scripts/upgrade.sh" --build-only
+    # The last steps of the release build leave a core free.
+    if is_pending quick; then in_idle_time /dev/null "${QUICK_TESTS[@]}" --lib --test nodes --no-run; fi
     if is_pending release-build; then
         stage release-build cargo build --release --locked
         RINGKV_BIN=$(release_binary)
         export RINGKV_BIN
     fi
-    start_background_tests simulated-tests --test quorum --test simulation --test memory -- --skip "$SEARCH_TESTS"
+    # The tests of memory allocate gigabytes in all, which takes less time with huge pages that stay with the allocator.
+    _RJEM_MALLOC_CONF=thp:always,oversize_threshold:0 \
+        start_background_tests simulated-tests --test={quorum,simulation,memory,overlap_model} -- --skip "$SEARCH_TESTS"
     start_background_tests seeds --test simulation "$SEARCH_TESTS"
     stage quick env -u RINGKV_BIN "$ROOT/scripts/test.sh" --quick
     stage image "$ROOT/scripts/image.sh"
@@ -262,6 +271,8 @@ main() {
     fi
     clean_up_at_exit
     cd "$ROOT"
+    # The stage release-build waits for this build, and then runs the same command, which shows any error.
+    if is_pending release-build && find_cargo; then in_idle_time /dev/null cargo build --release --locked; fi
     if [[ -n $QUICK ]]; then require_to_build; else require_tools_of "${PENDING[@]}"; fi
     warn_of_little_memory
     TEMP=$(mktemp -d)
@@ -270,8 +281,6 @@ main() {
         require_redis_py
         require_node_clients
     fi
-    # The stage release-build waits for this build, and then runs the same command, which shows any error.
-    if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
     run_source_stages
     if [[ -n $QUICK ]]; then run_quick_stages; fi
     run_debug_stages
