@@ -254,6 +254,9 @@ fn no_client_sees_or_changes_a_part_of_the_backup() {
     }
     ask(target.port(), "CLUSTER SET maxmemory 0");
     tool.expect(0, "with 1001 keys");
+    // A node learns that its peers have room again when it next asks them.
+    let mut client = RawClient::connect(target.port());
+    wait_until("the room is known", || !client.ask(&["SET", "probe", "1"]).is_error("OOM"));
     assert_eq!(ask(target.port(), "INCR invoice"), Reply::Integer(1001));
 }
 
