@@ -258,7 +258,8 @@ async fn keys_with_different_replicas_take_a_second_round_trip_only_while_one_is
     }
 }
 
-/// The far replicas have had their write since before their counts, and the near ones get theirs only after they have looked.
+/// The far replicas have had their write since before their counts, and the near ones get theirs only after they have
+/// looked.
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_ends_during_a_read_is_seen_whole() {
     let setup = majorities(6, 3).with(|config| (config.virtual_nodes, config.request_timeout_ms) = (64, 8000));

@@ -7,7 +7,8 @@
 //! The replies on a link keep their order, so this one may wait behind acks that wait for the disk. If the request has
 //! an id, the replica then also sends an *early answer* on its own link: `RCHECK EARLY differences id`.
 //!
-//! `RCHECK SINCE entries count` also asks which of the keys are young, by a count that the replica has given out. Its reply is a *dated answer*.
+//! `RCHECK SINCE entries count` also asks which of the keys are young, by a count that the replica has given out. Its
+//! reply is a *dated answer*.
 //!
 //! ```text
 //! dated      = count:u64 young:u32 position:u32... difference...

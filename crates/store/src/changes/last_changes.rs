@@ -1,4 +1,5 @@
-//! Tells when a key has last changed: how far the log has to be synced before a reply may show it, or whether it is young.
+//! Tells when a key has last changed: how far the log has to be synced before a reply may show it, or whether it is
+//! young.
 //!
 //! A table with a row for each key would grow with the store. So names share a fixed number of rows, and a read now and
 //! then waits for the change of another name. The rows go by name and not by slot, or else a busy queue would hold up

@@ -1,4 +1,5 @@
-//! The observers of changes of keys: the journal, feeds, captures, WAIT, reads in one pass, clients of any node that track or watch keys, and subscribers to expiries and evictions.
+//! The observers of changes of keys: the journal, feeds, captures, WAIT, reads in one pass, clients of any node that
+//! track or watch keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 

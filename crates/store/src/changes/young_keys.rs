@@ -1,8 +1,8 @@
 //! Tells which keys have changed since this store has given out a *count*. Those keys are *young*.
 //!
-//! A key that is not young has been as it is since before that count was heard. So a read that began after it needs only
-//! one look at each of its keys: see `docs/internals/strict.md`. A change is noted under the lock that hides it from
-//! lookups, so each one is either visible when the count is heard, or noted with a larger count.
+//! A key that is not young has been as it is since before that count was heard. So a read that began after it needs
+//! only one look at each of its keys: see `docs/internals/strict.md`. A change is noted under the lock that hides it
+//! from lookups, so each one is either visible when the count is heard, or noted with a larger count.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +33,7 @@ impl YoungKeys {
         }
     }
 
-    /// The same for any keys.
+    /// Notes a change that may concern any key, such as a flush.
     pub(crate) fn note_all_keys(&self) {
         if let Some(changes) = self.changes.get() {
             changes.note_all_keys(self.count.load(Ordering::SeqCst) + 1);

@@ -373,7 +373,8 @@ impl LocalKvStore {
         });
     }
 
-    /// Makes the keys of an intent young. Its writes may have been here for long, but only now are those of other nodes, too.
+    /// Makes the keys of an intent young. Its writes may have been here for long, but only now are those of other
+    /// nodes, too.
     #[inline]
     fn note_end(&self, intent: &Intent) {
         let young_keys = &self.observers().young_keys;

@@ -100,8 +100,8 @@ pub(super) fn last_count_of(coordinator: &ConsistentHashingKvStore, peer: NodeNu
     coordinator.checks.0.lock().counts.get(&peer).copied().unwrap_or_default()
 }
 
-/// Adds keys to the next check by a peer, which may also ask whether they have changed `since` a count. The receiver gets
-/// an error if that peer does not reply.
+/// Adds keys to the next check by a peer, which may also ask whether they have changed `since` a count. The receiver
+/// gets an error if that peer does not reply.
 pub(super) fn check<'k>(
     coordinator: &Arc<ConsistentHashingKvStore>,
     to: NodeNumber,
@@ -185,7 +185,8 @@ async fn send_next(coordinator: Arc<ConsistentHashingKvStore>) {
     }
 }
 
-/// Reads the reply to a check, and notes its count. Returns the differences, and the positions of the young keys unless any may be.
+/// Reads the reply to a check, and notes its count. Returns the differences, and the positions of the young keys unless
+/// any may be.
 fn take_reply(
     coordinator: &ConsistentHashingKvStore,
     from: NodeNumber,

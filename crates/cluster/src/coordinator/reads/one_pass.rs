@@ -1,7 +1,7 @@
 //! Reads keys that no two nodes keep together, and finds out in the same round trip whether they are of one moment.
 //!
-//! Two replicas look at each key while it is read. If both show what the read finds, and the key is young at neither, a quorum
-//! has had that state when the read began. `store/changes/young_keys.rs` says which keys are young.
+//! Two replicas look at each key while it is read. If both show what the read finds, and the key is young at neither, a
+//! quorum has had that state when the read began. `store/changes/young_keys.rs` says which keys are young.
 
 use std::sync::Arc;
 

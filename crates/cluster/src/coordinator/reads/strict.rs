@@ -143,7 +143,8 @@ impl<'a> StrictReads<'a> {
         outcomes
     }
 
-    /// Has two replicas look at each key, if that can save a second pass. Where all nodes keep all keys, a check has failed already.
+    /// Has two replicas look at each key, if that can save a second pass. Where all nodes keep all keys, a check has
+    /// failed already.
     fn begin_looks(&self) -> Option<Looks<'a>> {
         let is_worthwhile = self.wants_one_moment
             && !self.coordinator.replica.topology.is_fully_replicated()

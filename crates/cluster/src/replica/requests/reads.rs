@@ -135,7 +135,8 @@ impl Replica {
         self.may_serve_reads(slot).then(|| self.store.read_accepted(slot, key, is_use, now, state))?
     }
 
-    /// Whether a key may have changed since this store has given out `count`. The caller has looked at it, and expects `state`.
+    /// Whether a key may have changed since this store has given out `count`. The caller has looked at it, and expects
+    /// `state`.
     pub(crate) fn is_young(&self, key: &[u8], state: Base, count: u64, now: UnixMs) -> bool {
         // In this order, because a value that has expired is noted when it is freed.
         !state.is_live && self.store.has_expired_value(key, now)

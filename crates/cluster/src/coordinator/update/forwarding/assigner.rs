@@ -140,7 +140,8 @@ impl<'a> Assigner<'a> {
         Some(id.node())
     }
 
-    /// The same for a group of long pipelines, if their `family` is assigned. That lasts while they meet in the queue.
+    /// Notes that a group of long pipelines begins here. Returns the node to which their `family` is assigned.
+    /// That assignment lasts while they meet in the queue.
     #[inline(never)]
     fn note_family(&mut self, group: &UpdateGroup, family: &Bytes, crowding: &Crowding) -> Option<NodeNumber> {
         let family = slice::from_ref(family);
@@ -196,7 +197,8 @@ impl<'a> Assigner<'a> {
         Some(id.node())
     }
 
-    /// The same for a group that was refused in one round, and has these keys. A crowded family is assigned with them.
+    /// Assigns the keys of a group that was refused in one round, and returns their proposer. A crowded family is
+    /// assigned with them.
     #[cold]
     pub(in crate::coordinator::update) fn note_refusal(
         &mut self,

@@ -1,7 +1,7 @@
 //! Finds out whether long pipelines keep meeting each other, and names what they have in common.
 //!
-//! Twelve pipelines of 100 keys among 100,000 mostly share a key with another one, and each time a different one. To assign that key
-//! comes too late. So they are assigned by their *family*, which is the prefix of their keys.
+//! Twelve pipelines of 100 keys among 100,000 mostly share a key with another one, and each time a different one. To
+//! assign that key comes too late. So they are assigned by their *family*, which is the prefix of their keys.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -11,7 +11,8 @@ use crate::coordinator::update::request::{Action, Update};
 
 /// A series with fewer keys seldom meets another one, except at a busy key, which is assigned itself.
 const KEYS_MIN: usize = 8;
-/// The score rises while more than one series in so many meets another one. Below that, conflicts cost less than forwarding.
+/// The score rises while more than one series in so many meets another one. Below that, conflicts cost less than
+/// forwarding.
 const MEETING_SCORE: u8 = 5;
 /// A few conflicts in a row do not reach this score.
 const CROWDED_SCORE: u8 = 4 * MEETING_SCORE;
