@@ -72,13 +72,17 @@ fn a_former_password_makes_nobody_a_node_while_a_member_is_down() {
         wait_until("all links", || admin.ask(&["INFO", "ring"]).text().contains("peers_up:2"));
         wait_until("the first change", || admin.ask(&["CONFIG", "SET", "requirepass", former]) == Reply::ok());
         cluster.kill(2);
-        // Members that have never agreed on a change cannot do so without one of them.
-        let reply = admin.ask(&["CONFIG", "SET", "requirepass", "last", "timeout", "900"]);
-        assert_eq!(reply.text().ends_with("the other settings have changed"), former == "first", "{reply:?}");
+        assert_eq!(admin.ask(&["CONFIG", "SET", "requirepass", "last", "timeout", "900"]), Reply::ok());
         assert_eq!(connect(&cluster).ask(&["AUTH", "last"]), Reply::ok());
         let (_, refusal) = handshake(&cluster, Some(former));
         assert!(refusal.is_error("NOPERM the dialback has failed"), "{former}: {refusal:?}");
         assert_eq!(admin.ask(&["SET", "k", "v"]), Reply::ok());
+        // Members that have never agreed on a change do so when all are back.
+        if former == "first" {
+            cluster.spawn(2);
+            wait_until("the next secret", || !handshake(&cluster, Some(former)).1.is_error("NOPERM the dialback"));
+            assert!(matches!(handshake(&cluster, Some(former)).1, Reply::Error(_)));
+        }
     }
 }
 

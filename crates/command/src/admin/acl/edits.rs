@@ -103,7 +103,8 @@ async fn change_user(
         Ok(())
     });
     let changed = changed.await;
-    let Some(retirement) = retirement else { return changed };
-    let retired = retirement.await.map_or(Ok(()), |error| Err(CommandError::text(error).into()));
-    changed.and(retired)
+    if let Some(retirement) = retirement {
+        retirement.await;
+    }
+    changed
 }
