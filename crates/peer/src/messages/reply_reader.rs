@@ -7,11 +7,14 @@ use bytes::{Buf, Bytes, BytesMut};
 use ringkv_base::codec::{CompleteArray, DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame};
 use tokio_util::codec::Decoder;
 
+use super::steps::STEPS_MAX;
 use crate::values::ValueOffer;
 use crate::{PeerReply, ReplyError, Steps};
 
 /// The most frequent reply.
 const OK: &[u8] = b"+OK\r\n";
+/// The reply to the prepare of a new key.
+const NULL: &[u8] = b"$-1\r\n";
 /// The least free space for a read from the socket.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// How much space is added when there is less.
@@ -76,12 +79,8 @@ impl ReplyReader {
 
     /// The next reply, if it is complete.
     pub(crate) fn next(&mut self) -> Result<Option<PeerReply>, ReadError> {
-        if !self.is_mid_frame && self.buffer.starts_with(OK) {
-            self.buffer.advance(OK.len());
-            return Ok(Some(PeerReply::Ok));
-        }
         if !self.is_mid_frame
-            && let Some(reply) = self.next_read_reply()?
+            && let Some(reply) = self.next_frequent_reply()?
         {
             return Ok(Some(reply));
         }
@@ -101,14 +100,28 @@ impl ReplyReader {
     #[inline(never)]
     fn step_replies(&self, frames: &Bytes) -> Result<PeerReply, ReadError> {
         let mut reader = Self { buffer: BytesMut::from(&frames[..]), ..Self::new(self.limits) };
-        let mut replies = Vec::new();
+        let mut replies = Vec::with_capacity(STEPS_MAX.min(frames.len() / OK.len()));
         while !reader.buffer.is_empty() {
-            replies.push(match reader.next_read_reply()? {
+            replies.push(match reader.next_frequent_reply()? {
                 Some(reply) => reply,
                 None => PeerReply::from_frame(reader.next_frame()?.ok_or(ReadError::IncompleteSteps)?)?,
             });
         }
         Ok(PeerReply::StepReplies(replies))
+    }
+
+    /// The next reply if it needs no frame of its own.
+    #[inline]
+    fn next_frequent_reply(&mut self) -> Result<Option<PeerReply>, ReplyError> {
+        if self.buffer.starts_with(OK) {
+            self.buffer.advance(OK.len());
+            Ok(Some(PeerReply::Ok))
+        } else if self.buffer.starts_with(NULL) {
+            self.buffer.advance(NULL.len());
+            Ok(Some(PeerReply::Missing))
+        } else {
+            self.next_read_reply()
+        }
     }
 
     /// The next reply if it belongs to a read and has arrived whole.

@@ -29,7 +29,7 @@ use super::update_request::{OmittedValues, UpdateRequest};
 use super::wire::{ParseError, bulk_number, parse_number, wrong_argument};
 
 /// A request has at most so many steps, which bounds its reply.
-const STEPS_MAX: usize = 64;
+pub(super) const STEPS_MAX: usize = 64;
 /// A step with more bytes of keys, value and entry has its own request, whose reply shows that it has arrived.
 const STEP_BYTES_MAX: usize = 4 << 10;
 

@@ -7,6 +7,9 @@ use ringkv_base::ring::Slot;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
+/// About what a bulk string takes beside its bytes.
+const BULK_OVERHEAD_BYTES: usize = 16;
+
 /// The names of the commands.
 pub(super) const NAMES: [&str; 61] = [
     "RSET",
@@ -116,6 +119,7 @@ pub(super) fn begin_request(head: &[&[u8]], more: usize, out: &mut Vec<u8>) {
 
 /// Appends each word as a bulk string.
 pub(super) fn bulk_words(words: &[&[u8]], out: &mut Vec<u8>) {
+    out.reserve(words.iter().map(|word| word.len() + BULK_OVERHEAD_BYTES).sum());
     for word in words {
         reply::bulk(out, word);
     }

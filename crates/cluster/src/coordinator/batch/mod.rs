@@ -129,7 +129,7 @@ impl<'a> Batch<'a> {
         batch.complete_acked();
         if !batch.is_counted {
             batch.await_deferred_here();
-            batch.advance_prepares();
+            batch.advance_prepares(0..batch.operations.len());
             batch.advance_writes(now);
         }
         batch
@@ -340,9 +340,8 @@ impl<'a> Batch<'a> {
         if targets.iter().any(|target| matches!(target.kind, RequestKind::Write { .. } | RequestKind::Revert)) {
             self.advance_writes(now);
         }
-        if targets.iter().any(|target| matches!(target.kind, RequestKind::Prepare)) {
-            self.advance_prepares();
-        }
+        let prepares = targets.iter().filter(|target| matches!(target.kind, RequestKind::Prepare));
+        self.advance_prepares(prepares.map(|target| target.operation));
     }
 
     /// Counts the reply to a plain operation. Returns it if the operation has a state machine, or gets one because of

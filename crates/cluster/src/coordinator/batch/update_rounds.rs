@@ -107,9 +107,9 @@ impl Batch<'_> {
         batch.operations.iter_mut().filter_map(OperationState::take_completion).collect()
     }
 
-    /// Completes the prepares that have enough replies.
-    pub(super) fn advance_prepares(&mut self) {
-        for operation in 0..self.operations.len() {
+    /// Completes the prepares among these operations that have enough replies.
+    pub(super) fn advance_prepares(&mut self, operations: impl Iterator<Item = usize>) {
+        for operation in operations {
             if let Progress::Prepare { progress, .. } = &mut self.operations[operation].progress
                 && let Some(completion) = progress.completion()
             {

@@ -201,7 +201,10 @@ impl Round<'_> {
 
     /// Sends the prepares for the keys of all other proposals at once.
     fn prepare_all(&mut self) {
-        let (mut keys, mut states) = (Vec::new(), Vec::new());
+        let count =
+            self.proposals.iter().flatten().filter(|proposal| !proposal.is_large()).map(Proposal::key_count).sum();
+        let mut keys = Vec::with_capacity(count);
+        let mut states = Vec::with_capacity(count);
         for (place, proposal) in self.proposals.iter().enumerate() {
             let small = proposal.iter().filter(|proposal| !proposal.is_large());
             let prepares = small
