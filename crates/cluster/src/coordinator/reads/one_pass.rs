@@ -101,7 +101,8 @@ impl<'a> Looks<'a> {
             let has_answered = answer.is_some();
             let mut differences = answer.into_iter().flat_map(|answer| answer.differences).peekable();
             for (place, position) in positions.into_iter().enumerate() {
-                let (read, copy) = (&self.reads[position], self.copies[position].as_ref());
+                let read = &self.reads[position];
+                let copy = self.copies[position].as_ref();
                 let difference = differences.next_if(|difference| difference.position == place);
                 let is_confirmed = has_answered && difference.is_none();
                 let shown = difference.and_then(|difference| difference.shown);

@@ -86,7 +86,7 @@ impl<'a> Assigner<'a> {
     /// With more nodes than replicas, a family has no node that keeps all its keys.
     #[inline]
     fn family_of(&self, update: &Update) -> Option<Bytes> {
-        family_of(update).filter(|_| self.prefers_own && self.replica.topology.is_fully_replicated())
+        if self.prefers_own && self.replica.topology.is_fully_replicated() { family_of(update) } else { None }
     }
 
     /// The assignment that holds for these keys, unless its proposer is in trouble or has restarted.
