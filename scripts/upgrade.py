@@ -2,7 +2,7 @@
 
     upgrade.py --dir DIR --earlier BINARY --later BINARY --restart SCRIPT [--read-quorum R] [--without-rules]
 
-Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions, hash fields that expire,
+Meanwhile clients of every node use strings, collections, pipelines, transactions, scripts, queues, functions, hash fields that expire,
 documents and an index. Some keys are under rules for hash tags, some values are cold, and the earlier release runs a continuous backup.
 Their replies are checked at once, and their keys at every node in the end. Then all nodes are stopped and started with the later release,
 which must show the same data, and once more with the earlier one. Finally the later release restores the backup into empty nodes.

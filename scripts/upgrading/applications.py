@@ -1,4 +1,4 @@
-"""Clients that use collections, transactions, scripts and blocking commands, and the checks of their results."""
+"""Clients that use collections, pipelines, transactions, scripts and blocking commands, and the checks of their results."""
 
 from abc import abstractmethod
 from collections import Counter
@@ -20,6 +20,8 @@ local after = redis.call('DECRBY', KEYS[1], ARGV[1]) + redis.call('INCRBY', KEYS
 redis.call('INCR', KEYS[3])
 return {before, after}
 """
+# How many counters a pipeline has, and how many strings.
+PIPELINE_KEYS = 4
 WAITING, TAKEN, STREAM, GROUP = "{jobs}:waiting", "{jobs}:taken", "jobs:stream", "workers"
 # How long a consumer blocks before it looks whether the upgrade is over.
 BLOCK_MS = 500
@@ -138,6 +140,35 @@ class CollectionClient(ApplicationClient):
 
 
 @dataclass
+class PipelineClient(ApplicationClient):
+    """Raises counters, writes the number of its step into strings, and reads these back, all in one pipeline."""
+
+    acknowledged: int = 0
+    last_acknowledged_step: int = 0
+
+    def keys(self) -> list[tuple[str, str]]:
+        """Its counters, each with a string."""
+        return [(f"piped:count:{self.number}:{place}", f"piped:step:{self.number}:{place}") for place in range(PIPELINE_KEYS)]
+
+    def step(self) -> None:
+        commands: list[Command] = []
+        for counter, string in self.keys():
+            commands += [("INCR", counter), ("SET", string, self.steps), ("GET", string)]
+        replies = self.request_pipelines([commands])
+        self.acknowledged += 1
+        self.last_acknowledged_step = self.steps
+        if any(read != str(self.steps) for read in replies[2::3]):
+            self.record_error(f"the pipeline of step {self.steps} has got {replies}")
+
+    def check(self, connection: Connection) -> Iterator[str]:
+        """Describes each counter that is too low or too high, and each string that lacks an acknowledged write."""
+        for counter, string in self.keys():
+            count, step = as_numbers(connection.ask("MGET", counter, string))
+            if not 0 < self.acknowledged <= count <= self.steps or step < self.last_acknowledged_step:
+                yield f"{counter} is {count} and {string} is {step} after {self.acknowledged} acknowledged pipelines of {self.steps}"
+
+
+@dataclass
 class TransferClient(ApplicationClient):
     """Moves amounts between the accounts that all share, by MULTI and by a script in turn. Their sum must never change."""
 
@@ -210,6 +241,7 @@ class Applications:
     def __init__(self, status: UpgradeStatus) -> None:
         nodes = range(len(status.ports))
         self.collections = [CollectionClient(node, status) for node in nodes]
+        self.pipelines = [PipelineClient(node, status) for node in nodes]
         self.transfers = [TransferClient(node, status) for node in nodes]
         self.producer = Producer(0, status)
         self.list_consumers = [ListConsumer(node, status) for node in nodes]
@@ -227,7 +259,7 @@ class Applications:
 
     def clients(self) -> list[Client]:
         """All clients."""
-        return [*self.collections, *self.transfers, self.producer, *self.list_consumers, *self.stream_consumers]
+        return [*self.collections, *self.pipelines, *self.transfers, self.producer, *self.list_consumers, *self.stream_consumers]
 
     def summary(self) -> str:
         """How much the clients have done."""
@@ -239,6 +271,7 @@ class Applications:
         """Describes what is wrong with the data that a node shows after all clients have ended."""
         connection = Connection(port)
         errors = [text for client in self.collections for text in client.check(connection)]
+        errors += [text for client in self.pipelines for text in client.check(connection)]
         errors += [text for client in self.transfers for text in client.check(connection)]
         balances = as_numbers(connection.ask("MGET", *ACCOUNTS))
         if sum(balances) != BALANCE * len(ACCOUNTS):

@@ -29,6 +29,12 @@ class ErrorReply(Exception):
         return str(self).split(" ", 1)[0]
 
 
+def encode(command: Command) -> bytes:
+    """A command as a client sends it."""
+    parts = [str(word).encode() for word in command]
+    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
+
+
 class Connection:
     """One client's connection to a node."""
 
@@ -39,9 +45,12 @@ class Connection:
 
     def ask(self, *words: str | int) -> Reply:
         """Sends a command and returns its reply."""
-        parts = [str(word).encode() for word in words]
-        self.socket.sendall(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts))
-        return self.read()
+        return self.pipeline([words])[0]
+
+    def pipeline(self, commands: Sequence[Command]) -> list[Reply]:
+        """Sends commands in one piece and returns their replies."""
+        self.socket.sendall(b"".join(map(encode, commands)))
+        return [self.read() for _ in commands]
 
     def read(self) -> Reply:
         """Reads the next reply. Raises `ErrorReply` for an error."""
@@ -126,8 +135,12 @@ class Client(ABC):
         return as_list(self.request_all([("MULTI",), words, ("EXEC",)]))[0]
 
     def request_all(self, commands: Sequence[Command]) -> Reply:
-        """Sends commands to the chosen node and returns the last reply. If one fails, records whether that is allowed, and raises the
-        error again."""
+        """Sends commands one after the other, as `request_pipelines` does, and returns the last reply."""
+        return self.request_pipelines([[command] for command in commands])[-1]
+
+    def request_pipelines(self, pipelines: Sequence[Sequence[Command]]) -> list[Reply]:
+        """Sends pipelines to the chosen node and returns all replies. If a command fails, records whether that is allowed, and raises
+        the error again."""
         if time.monotonic() >= self.status.light_from:
             time.sleep(LIGHT_LOAD_PAUSE_SECONDS)
         node = self.choose_node()
@@ -136,16 +149,16 @@ class Client(ABC):
         try:
             if not self.connection:
                 self.connection = Connection(self.status.ports[node])
-            replies = [self.connection.ask(*command) for command in commands]
+            replies = [reply for commands in pipelines for reply in self.connection.pipeline(commands)]
             self.served += 1
-            return replies[-1]
+            return replies
         except (ErrorReply, OSError) as error:
             # The connection may be in the middle of a transaction or of a reply.
             self.disconnect()
             if was_restarting or self.status.restart_counts[node] > restart_count:
                 self.allowed_failures += 1
             else:
-                self.record_error(f"{commands[-1][0]} failed with {error!r}: {commands}")
+                self.record_error(f"{pipelines[-1][-1][0]} failed with {error!r}: {pipelines}")
             raise
 
     def record_error(self, text: str) -> None:
