@@ -103,7 +103,7 @@ impl Session {
         // No reply shows that a key has expired before its event has left. A deferred command has yet to read its keys.
         let is_deferred = matches!(dispatched, DispatchEnd::LoneCommand(LoneCommand::Deferred(_)));
         if !is_deferred && let Some(events) = asked_events.take() {
-            Box::pin(events.publish(&self.server.updates)).await;
+            Box::pin(due_events::publish(&self.server, &self.client, events)).await;
         }
         if self.closes_for_quorum_error() {
             dispatched = DispatchEnd::Batch(BatchEnd::Close);
@@ -138,7 +138,7 @@ impl Session {
                 let queued = phases.map_or(Duration::ZERO, |phases| began - phases.began);
                 let end = Box::pin(self.serve_lone_command(command, began, queued, killed)).await?;
                 if let Some(events) = asked_events {
-                    Box::pin(events.publish(&self.server.updates)).await;
+                    Box::pin(due_events::publish(&self.server, &self.client, events)).await;
                 }
                 end
             }

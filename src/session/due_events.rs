@@ -4,7 +4,7 @@
 
 use ringkv_base::database::Database;
 use ringkv_cluster::coordinator::DueEvents;
-use ringkv_command::NamedKeys;
+use ringkv_command::{Client, NamedKeys, Server};
 
 use super::Session;
 
@@ -34,4 +34,13 @@ pub(super) fn ask(session: &mut Session, first: usize, database: Database, has_l
     let asked = DueEvents::ask(&session.server.coordinator, added.to_vec());
     session.queued_keys = Some(named);
     asked
+}
+
+/// Ends when the events of the `asked` keys have left, and those of the keys that scripts have not declared.
+pub(super) async fn publish(server: &Server, client: &Client, asked: DueEvents) {
+    asked.publish(&server.updates).await;
+    let found = std::mem::take(&mut *client.further_keys.lock());
+    if !found.is_empty() {
+        DueEvents::ask(&server.coordinator, found).publish(&server.updates).await;
+    }
 }

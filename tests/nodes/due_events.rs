@@ -40,11 +40,23 @@ fn the_event_of_an_expiry_precedes_what_a_client_publishes_after_it_has_seen_tha
             wait_until("a miss in a listing", || ask(&mut client, &format!("KEYS {key}")) == Reply::Array(Vec::new()));
             assert_told(&mut client, &["expired"], &key);
 
+            assert_eq!(ask(&mut client, &format!("SET {key} v PX 20")), Reply::ok());
+            wait_until("a miss in a script", || {
+                ask(&mut client, &format!("EVAL return(redis.call('EXISTS',ARGV[1])) 0 {key}")) == Reply::Integer(0)
+            });
+            assert_told(&mut client, &["expired"], &key);
+
             ask(&mut client, &format!("HSET {key} stays 1 goes 2"));
             assert_told(&mut client, &["hset"], &key);
             ask(&mut client, &format!("HPEXPIRE {key} 20 FIELDS 1 goes"));
             wait_until("a missing field", || ask(&mut client, &format!("HEXISTS {key} goes")) == Reply::Integer(0));
             assert_told(&mut client, &["hexpire", "hexpired"], &key);
+
+            ask(&mut client, &format!("HSET {key} goes 2"));
+            ask(&mut client, &format!("HPEXPIRE {key} 20 FIELDS 1 goes"));
+            let script = format!("EVAL return(redis.call('HEXISTS',ARGV[1],'goes')) 0 {key}");
+            wait_until("a missing field in a script", || ask(&mut client, &script) == Reply::Integer(0));
+            assert_told(&mut client, &["hset", "hexpire", "hexpired"], &key);
         }
     }
 }

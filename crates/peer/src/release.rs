@@ -40,7 +40,8 @@
 //!   (`command/services/search/logs.rs`).
 //! * It knows neither `RREMOVAL PUBLISHED` and `EXPIRE` nor [`Witness::Unnoticed`](crate::Witness::Unnoticed), so no
 //!   reply waits for the event of a removal (`coordinator/due_events.rs`, `coordinator/cluster/publish/removals.rs`,
-//!   `node/removals/witness.rs`).
+//!   `node/removals/witness.rs`). Nor is it sent keys in the trace of a script
+//!   (`command/services/transaction/context/further_keys.rs`).
 //!
 //! # What 0.6.0 needs
 //!

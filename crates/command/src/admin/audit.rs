@@ -2,7 +2,6 @@
 
 use ringkv_base::activity::text;
 use ringkv_base::codec::Request;
-use ringkv_base::util::phases;
 use ringkv_cluster::coordinator::KILLED;
 
 use crate::admin::client::registry::Client;
@@ -52,7 +51,7 @@ pub(crate) fn log_if_ended(server: &Server, error: &[u8]) {
 /// Logs an event of a script of this client, or else of the one whose session waits for it.
 #[cold]
 pub(crate) fn log_script(server: &Server, client: Option<&Client>, event: &str) {
-    let waiting = phases::with_timer(|timer| timer.client).flatten().and_then(|id| server.clients.get(id));
+    let waiting = server.clients.waiting();
     let client = client.or(waiting.as_deref());
     let user = client.map(|client| text::name(client.info().user_name()));
     tracing::warn!(user, client = client.map(Client::label), "{event}");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use ringkv_base::activity::text;
 use ringkv_base::codec::Protocol;
@@ -14,6 +15,7 @@ use ringkv_base::database::Database;
 use ringkv_base::pubsub::{Inbox, MessageFeed};
 use ringkv_base::ring::NodeNumber;
 use ringkv_base::time::{LastClockStep, UnixMs};
+use ringkv_base::util::phases;
 use ringkv_cluster::replica::WorkingMemory;
 
 use crate::admin::acl::DEFAULT_USER;
@@ -131,6 +133,8 @@ pub struct Client {
     pub account: Arc<Account>,
     /// What it waits for.
     pub progress: Progress,
+    /// The keys that its scripts may have found expired, until its session has waited for their events.
+    pub further_keys: Mutex<Vec<Bytes>>,
 }
 
 impl Client {
@@ -151,6 +155,7 @@ impl Client {
             inbox: Inbox::default(),
             account: Arc::default(),
             progress: Progress::default(),
+            further_keys: Mutex::default(),
         }
     }
 
@@ -380,6 +385,11 @@ impl Clients {
     #[must_use]
     pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.connected.lock().get(&id).cloned()
+    }
+
+    /// The client whose session waits for the work that calls this.
+    pub(crate) fn waiting(&self) -> Option<Arc<Client>> {
+        self.get(phases::with_timer(|timer| timer.client)??)
     }
 
     /// Every client, oldest first.

@@ -38,7 +38,7 @@ pub(crate) use monitors::{MonitorFeed, Monitors};
 pub use pressure::Pressure;
 pub use rates::OpsPerSecond;
 pub(crate) use redaction::redact_arg;
-pub(crate) use script_trace::ScriptTrace;
+pub(crate) use script_trace::{Finding, ScriptTrace};
 pub(crate) use slow_log::SlowLog;
 pub(crate) use statistics::{CommandCounters, CommandStatistics};
 

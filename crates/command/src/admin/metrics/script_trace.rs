@@ -7,12 +7,13 @@
 //! A trace is one string. For each command it has the length of the name in one byte, the name, and the four numbers of
 //! [`Calls`] in 64 bits each, little-endian. The misses and the hits are the first two numbers of the name `+reads`,
 //! which is no command for any release. The number of errors is the first one of a name such as `-WRONGTYPE`.
+//! The name `+key` is followed by a key that may have expired, and its first number is the length of that.
 //! A zero byte follows, and then the lines for monitors, without their times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use ringkv_base::codec::reply;
 use ringkv_base::database::Database;
 use ringkv_base::time::WallClock;
@@ -29,6 +30,8 @@ use super::{Metrics, error_code, monitor_line, nanos};
 const HEADER: &[u8] = b">2\r\n";
 /// The name under which the keys that were read are counted.
 const LOOKUPS: &str = "+reads";
+/// The name that stands before a key that may have expired.
+const FURTHER_KEY: &str = "+key";
 /// What stands before the code of an error, in place of a name.
 const ERROR_MARK: &str = "-";
 /// After so many bytes of lines, further commands are only counted.
@@ -46,6 +49,16 @@ pub(crate) struct ScriptTrace {
     omitted_lines: u64,
     /// How many keys were read that had no value, and how many that had one.
     pub(crate) lookups: [u64; 2],
+    /// The keys in which its scripts may have found something expired, if that has an event.
+    pub(crate) further_keys: Vec<Bytes>,
+}
+
+/// What a trace tells of a client, beside statistics and lines for monitors.
+pub(crate) enum Finding<'a> {
+    /// A script has called FLUSHALL or FLUSHDB.
+    Flush(&'a CommandSpec),
+    /// The reply has to wait for the events of this key.
+    FurtherKey(&'a [u8]),
 }
 
 impl ScriptTrace {
@@ -95,7 +108,8 @@ impl ScriptTrace {
     /// Puts the trace before the reply that begins at `reply_at`, unless it is empty.
     #[inline]
     pub(crate) fn attach(&self, out: &mut Vec<u8>, reply_at: usize) {
-        if !self.calls.is_empty() || self.lookups != [0; 2] || !self.errors.is_empty() {
+        if !self.calls.is_empty() || self.lookups != [0; 2] || !self.errors.is_empty() || !self.further_keys.is_empty()
+        {
             let (trace, reply_end) = (self.encode(), out.len());
             out.reserve(ENTRY_BYTES + trace.len());
             out.extend_from_slice(HEADER);
@@ -106,19 +120,23 @@ impl ScriptTrace {
 
     fn encode(&self) -> Vec<u8> {
         let mut trace = Vec::with_capacity((self.calls.len() + 1) * ENTRY_BYTES + self.lines.len());
-        let mut push = |name: &str, numbers: [u64; 4]| {
+        let mut push = |name: &str, numbers: [u64; 4], key: &[u8]| {
             trace.push(name.len().try_into().expect("names of commands are short"));
             trace.extend_from_slice(name.as_bytes());
             trace.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+            trace.extend_from_slice(key);
         };
         for &(spec, Calls { served, nanos, failed, rejected }) in &self.calls {
-            push(spec.name, [served, nanos, failed, rejected]);
+            push(spec.name, [served, nanos, failed, rejected], b"");
         }
         if self.lookups != [0; 2] {
-            push(LOOKUPS, [self.lookups[0], self.lookups[1], 0, 0]);
+            push(LOOKUPS, [self.lookups[0], self.lookups[1], 0, 0], b"");
         }
         for (code, &count) in &self.errors {
-            push(&[ERROR_MARK, code].concat(), [count, 0, 0, 0]);
+            push(&[ERROR_MARK, code].concat(), [count, 0, 0, 0], b"");
+        }
+        for key in &self.further_keys {
+            push(FURTHER_KEY, [key.len() as u64, 0, 0, 0], key);
         }
         trace.push(0);
         trace.extend_from_slice(&self.lines);
@@ -130,11 +148,10 @@ impl ScriptTrace {
     }
 
     /// Records the trace with which the reply of an update begins, if it has one. Returns where the client's reply begins.
-    /// It calls `on_flush` if a script has called FLUSHALL or FLUSHDB.
     #[inline]
-    pub(crate) fn record(reply: &[u8], metrics: &Metrics, wall: &WallClock, on_flush: &dyn Fn(&CommandSpec)) -> usize {
+    pub(crate) fn record(reply: &[u8], metrics: &Metrics, wall: &WallClock, report: &dyn Fn(Finding<'_>)) -> usize {
         let Some((trace, rest)) = reply.strip_prefix(HEADER).and_then(split_bulk) else { return 0 };
-        match record_calls(trace, metrics, on_flush) {
+        match record_calls(trace, metrics, report) {
             Some([]) => {}
             Some(lines) => show_lines(lines, metrics, wall.now_micros()),
             None => tracing::warn!("another node has sent a malformed trace of a script"),
@@ -152,19 +169,21 @@ fn split_bulk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Counts the commands of a trace, as far as this release knows them, and returns its lines.
-fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics, on_flush: &dyn Fn(&CommandSpec)) -> Option<&'a [u8]> {
+fn record_calls<'a>(mut trace: &'a [u8], metrics: &Metrics, report: &dyn Fn(Finding<'_>)) -> Option<&'a [u8]> {
     while let length @ 1.. = *trace.split_off_first()? {
         let name = trace.split_off(..usize::from(length))?;
         let mut number = || trace.try_get_u64_le().ok();
         let calls = Calls { served: number()?, nanos: number()?, failed: number()?, rejected: number()? };
         if name == LOOKUPS.as_bytes() {
             metrics.lookups.add([calls.served, calls.nanos]);
+        } else if name == FURTHER_KEY.as_bytes() {
+            report(Finding::FurtherKey(trace.split_off(..calls.served.try_into().ok()?)?));
         } else if let Some(code) = name.strip_prefix(ERROR_MARK.as_bytes()) {
             metrics.errors.add_several(str::from_utf8(code).ok()?, calls.served);
         } else if let Some(spec) = table::find_visible(name) {
             metrics.commands.counters(spec.id).add_calls(calls);
             if matches!(spec.id, CommandId::FlushAll | CommandId::FlushDb) && calls.served > calls.failed {
-                on_flush(spec);
+                report(Finding::Flush(spec));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use ringkv_base::codec::is_error;
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::{SMALL_BYTES, WorkingMemory};
@@ -15,7 +15,7 @@ use ringkv_peer::{Reason, UpdateResult};
 use crate::admin::audit;
 use crate::admin::client::own_writes::OwnWrites;
 use crate::admin::client::registry::Client;
-use crate::admin::metrics::ScriptTrace;
+use crate::admin::metrics::{Finding, ScriptTrace};
 use crate::request::batch::conditions::PipelineOrder;
 use crate::server::Server;
 use crate::services::blocking::yielding::run_yielding;
@@ -79,8 +79,16 @@ fn take_trace(server: &Server, result: &mut UpdateResult) {
 /// Returns where the client's reply begins. Without a `client`, it is the one whose session waits.
 #[inline]
 fn record_trace(server: &Server, client: Option<&Client>, reply: &[u8]) -> usize {
-    ScriptTrace::record(reply, &server.metrics, &server.replica.wall, &|flush| {
-        audit::log_script(server, client, &format!("a script has called {}", flush.title()));
+    ScriptTrace::record(reply, &server.metrics, &server.replica.wall, &|finding| match finding {
+        Finding::Flush(flush) => audit::log_script(server, client, &format!("a script has called {}", flush.title())),
+        Finding::FurtherKey(key) => {
+            // The session takes these keys only while the events are on at this node, too.
+            if server.replica.store.observers().keeps_removals()
+                && let Some(client) = client.or(server.clients.waiting().as_deref())
+            {
+                client.further_keys.lock().push(Bytes::copy_from_slice(key));
+            }
+        }
     })
 }
 

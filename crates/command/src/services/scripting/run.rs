@@ -44,6 +44,7 @@ pub(crate) fn apply(
     }
     if call.origin.is_some() {
         trace.lookups = context.lookups;
+        trace.further_keys = context.keys_with_due_events();
     }
     trace.attach(update.out, reply_at);
     context.finish(update)

@@ -153,6 +153,7 @@ pub(crate) fn apply(
     if context.lookups != [0; 2] && !matches!(reported_step(transaction), Some(StepRef::Command(_))) {
         trace.lookups = context.lookups;
     }
+    trace.further_keys = context.keys_with_due_events();
     trace.attach(update.out, reply_at);
     context.finish(update)
 }

@@ -5,10 +5,11 @@ use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::ring::Slot;
 use ringkv_cluster::coordinator::{Guess, RunScope};
 use ringkv_cluster::handler::{Change, CurrentValue};
+use ringkv_peer::Release;
 use smallvec::SmallVec;
 
 use super::cold_values::Access;
-use super::working_copies::Source;
+use super::working_copies::{Source, WorkingCopy};
 use super::{MissingKeys, TransactionContext};
 
 impl TransactionContext<'_> {
@@ -63,6 +64,23 @@ impl TransactionContext<'_> {
             found.iter().for_each(|&position| self.move_from_former_key(position));
         }
         if self.missing.is_empty() { Ok(found) } else { Err(MissingKeys) }
+    }
+
+    /// The keys in which its scripts may have found something expired, if that has an event. The client's node knows
+    /// only those that are declared.
+    #[inline]
+    pub(crate) fn keys_with_due_events(&self) -> Vec<Bytes> {
+        let has_events =
+            |RunScope { replica, .. }| replica.store.observers().keeps_removals() && replica.all_have(Release::V0_7);
+        if self.stopwatch.is_none() || !self.scope.is_some_and(has_events) {
+            return Vec::new();
+        }
+        // A cold value is not read to find out whether its fields expire.
+        let may_have_expired = |key: &&WorkingCopy<'_>| {
+            key.cold_record(self.now).is_some()
+                || key.before(self.now).is_none_or(|before| before.value.has_field_expiries())
+        };
+        self.keys.all.iter().filter(may_have_expired).map(|key| Bytes::copy_from_slice(key.name())).collect()
     }
 
     /// Moves the value of a name whose hash tag has just changed. Requests that name it wait, but a script may compute it.
