@@ -66,20 +66,25 @@ impl Gaps<'_> {
 
     /// The flat set, which has `byte_len` bytes.
     pub(super) fn to_flat(self, byte_len: usize) -> Flat<'static> {
-        let mut bytes = Vec::with_capacity(byte_len);
-        bytes.extend(Flat::empty(Kind::Set));
-        bytes[1..flat::HEADER].copy_from_slice(&self.len().to_le_bytes()[..2]);
-        let mut text = itoa::Buffer::new();
-        for number in self.numbers() {
-            wire::put_bytes(&mut bytes, text.format(number).as_bytes());
-        }
-        Flat::from_bytes(bytes)
+        flat_of(self.numbers(), self.len(), byte_len)
     }
 
-    fn numbers(self) -> impl Iterator<Item = i64> {
+    pub(super) fn numbers(self) -> impl Iterator<Item = i64> {
         std::iter::successors(next_member(0, self.0), |&(before, rest)| next_member(before, rest))
             .map(|(number, _)| number)
     }
+}
+
+/// The compact set of `count` ascending integers, in a block with room for `capacity` bytes.
+pub(super) fn flat_of(numbers: impl Iterator<Item = i64>, count: usize, capacity: usize) -> Flat<'static> {
+    let mut bytes = Vec::with_capacity(capacity);
+    bytes.extend(Flat::empty(Kind::Set));
+    bytes[1..flat::HEADER].copy_from_slice(&count.to_le_bytes()[..2]);
+    let mut text = itoa::Buffer::new();
+    for number in numbers {
+        wire::put_bytes(&mut bytes, text.format(number).as_bytes());
+    }
+    Flat::from_bytes(bytes)
 }
 
 /// The member whose gap from `before` begins these bytes, and the bytes behind that gap.

@@ -12,6 +12,8 @@ use super::storage::Storage;
 use super::{Kind, Packed, TreeValue, Value, ValueRef, WrongType};
 
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Set);
+/// So many integers fit into a compact set, however long their texts are.
+const FITTING_INTEGERS: usize = 512;
 
 /// A set that borrows a value until it is written to.
 #[derive(Clone, Debug)]
@@ -50,6 +52,34 @@ impl<'a> Set<'a> {
     /// If they are not a set.
     pub fn in_place(value: &'a mut Arc<TreeValue>) -> Result<Self, WrongType> {
         Storage::in_place(value, Kind::Set).map(Form::Open).map(Self)
+    }
+
+    /// The set that results from adding these distinct integers, which are in ascending order.
+    #[must_use]
+    pub fn of_integers(ascending: &[i64]) -> Self {
+        let fitting = ascending.len().min(SET_INTEGERS.get()).min(FITTING_INTEGERS);
+        let (first, rest) = ascending.split_at(fitting);
+        let flat = integers::flat_of(first.iter().copied(), fitting, flat::HEADER);
+        let mut set = Self(Form::Open(Storage::Flat(flat)));
+        let mut text = itoa::Buffer::new();
+        for &number in rest {
+            set.insert(text.format(number).as_bytes());
+        }
+        set
+    }
+
+    /// The members in ascending order, if the set is stored as integers. An empty set is.
+    #[must_use]
+    pub fn integers(&self) -> Option<Vec<i64>> {
+        if let Some(gaps) = self.gaps() {
+            return Some(gaps.numbers().collect());
+        }
+        match self.storage() {
+            Storage::Flat(flat) if flat.is_compact() => {
+                flat.iter().map(|(member, _)| integers::parse(member)).collect()
+            }
+            Storage::Flat(_) | Storage::Trees(_) => None,
+        }
     }
 
     /// The value to store, or `None` if the set is empty.

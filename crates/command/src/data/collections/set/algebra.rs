@@ -1,5 +1,7 @@
 //! Intersections, unions and differences of sets.
 
+use std::collections::BTreeSet;
+
 use ringkv_base::value::Set;
 use ringkv_cluster::handler::UpdateContext;
 use smallvec::SmallVec;
@@ -13,6 +15,9 @@ use crate::request::reserve;
 use crate::request::updates::UpdateContextExt;
 use crate::request::work::Work;
 
+/// About what an integer of a result takes, as a number and as a text.
+const INTEGER_BYTES: usize = 80;
+
 /// How one or more sets are combined.
 #[derive(Clone, Copy)]
 pub(super) enum Operation {
@@ -24,18 +29,46 @@ pub(super) enum Operation {
 impl Operation {
     /// The result is built anew, so that its encoding and order depend on its own members and not on those of an
     /// operand.
-    fn apply(self, context: &mut UpdateContext<'_>, first_key: usize) -> Result<Set<'static>, CommandError> {
-        let mut sets = operands(context, first_key, self)?;
+    fn apply(
+        self,
+        context: &mut UpdateContext<'_>,
+        sets: &mut [Set<'_>],
+        first_key: usize,
+    ) -> Result<Set<'static>, CommandError> {
         match self {
-            Self::Intersection => collect(context, &mut common_members(&mut sets)),
+            Self::Intersection => collect(context, &mut common_members(sets)),
             Self::Union => collect(context, &mut sets.iter().flat_map(Set::iter)),
             Self::Difference => {
                 // The parts of the first set that lose a member are copied.
                 let first = context.current[first_key];
                 reserve::building(context, || first.map_or(0, |first| first.value.memory_len()))?;
-                collect(context, &mut difference(&sets).iter())
+                collect(context, &mut difference(sets).iter())
             }
         }
+    }
+
+    /// The result in ascending order, if the sets are stored as integers. Such a set is decoded once here, because
+    /// each lookup of a member would pass over it.
+    fn apply_to_integers(
+        self,
+        context: &mut UpdateContext<'_>,
+        sets: &[Set<'_>],
+    ) -> Result<Option<Vec<i64>>, CommandError> {
+        let Some(first) = sets[0].integers() else { return Ok(None) };
+        let mut result = BTreeSet::from_iter(first);
+        for set in &sets[1..] {
+            let Some(other) = set.integers() else { return Ok(None) };
+            match self {
+                Self::Intersection => result.retain(|number| other.binary_search(number).is_ok()),
+                Self::Difference => result.retain(|number| other.binary_search(number).is_err()),
+                Self::Union => {
+                    let before = result.len();
+                    result.extend(other);
+                    reserve::building(context, || (result.len() - before) * INTEGER_BYTES)?;
+                }
+            }
+        }
+        Ok(Some(result.into_iter().collect()))
     }
 
     fn work(self, sets: &[Set<'_>]) -> Work {
@@ -85,6 +118,9 @@ fn common_members<'a>(sets: &'a mut [Set<'_>]) -> impl Iterator<Item = &'a [u8]>
 /// SINTER key \[key ...\].
 pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let mut sets = operands(context, 0, Operation::Intersection)?;
+    if let Some(numbers) = Operation::Intersection.apply_to_integers(context, &sets)? {
+        return reply_with_integers(context, &numbers);
+    }
     reserve::building(context, || sets.iter().map(Set::len).min().unwrap_or(0) * size_of::<&[u8]>())?;
     let members: Vec<_> = common_members(&mut sets).collect();
     context.set(members.len());
@@ -93,14 +129,28 @@ pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// SUNION or SDIFF key \[key ...\].
 pub(super) fn reply(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
-    let result = operation.apply(context, 0)?;
+    let mut sets = operands(context, 0, operation)?;
+    if let Some(numbers) = operation.apply_to_integers(context, &sets)? {
+        return reply_with_integers(context, &numbers);
+    }
+    let result = operation.apply(context, &mut sets, 0)?;
     context.set(result.len());
     context.bulks(result.iter())
 }
 
+fn reply_with_integers(context: &mut UpdateContext<'_>, numbers: &[i64]) -> Result<(), CommandError> {
+    let texts: Vec<String> = numbers.iter().map(i64::to_string).collect();
+    context.set(texts.len());
+    context.bulks(texts.iter().map(String::as_bytes))
+}
+
 /// SINTERSTORE, SUNIONSTORE or SDIFFSTORE destination key \[key ...\]. The destination loses its type and its expiry.
 pub(super) fn store(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
-    let result = operation.apply(context, 1)?;
+    let mut sets = operands(context, 1, operation)?;
+    let result = match operation.apply_to_integers(context, &sets)? {
+        Some(numbers) => Set::of_integers(&numbers),
+        None => operation.apply(context, &mut sets, 1)?,
+    };
     context.length(result.len());
     destination::replace(context, 0, result.into_value())
 }
@@ -116,7 +166,12 @@ pub(super) fn sintercard(context: &mut UpdateContext<'_>) -> Result<(), CommandE
         }
     }
     let mut sets = operands(context, 0, Operation::Intersection)?;
-    context.length(common_members(&mut sets).take(if limit == 0 { usize::MAX } else { limit }).count());
+    let limit = if limit == 0 { usize::MAX } else { limit };
+    let count = match Operation::Intersection.apply_to_integers(context, &sets)? {
+        Some(numbers) => numbers.len().min(limit),
+        None => common_members(&mut sets).take(limit).count(),
+    };
+    context.length(count);
     Ok(())
 }
 
@@ -141,4 +196,44 @@ fn operands<'a>(
     let passes = if matches!(operation, Operation::Union) { 1 } else { sets.len() };
     Work::Pass(bytes.saturating_mul(passes)).announce(context)?;
     Ok(sets)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::TestBench;
+
+    fn members_of(reply: &str) -> BTreeSet<i64> {
+        reply.split("\r\n").filter_map(|line| line.parse().ok()).collect()
+    }
+
+    /// Sets on both sides of the limit for integers, with members of all lengths.
+    fn integer_set() -> impl Strategy<Value = BTreeSet<i64>> {
+        prop::collection::btree_set(prop_oneof![-400..400_i64, any::<i64>()], 0..600)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn sets_of_integers_combine_as_sets_of_numbers_do(one in integer_set(), other in integer_set()) {
+            let mut bench = TestBench::single_node();
+            for (key, set) in [("a", &one), ("b", &other)] {
+                for number in set {
+                    bench.ask(&format!("SADD {key} {number}"));
+                }
+            }
+            for (command, expected) in [("SINTER", &one & &other), ("SUNION", &one | &other), ("SDIFF", &one - &other)] {
+                prop_assert_eq!(&members_of(&bench.ask(&format!("{command} a b"))), &expected);
+                prop_assert_eq!(bench.ask(&format!("{command}STORE c a b")), format!(":{}\r\n", expected.len()));
+                prop_assert_eq!(&members_of(&bench.ask("SMEMBERS c")), &expected);
+                let is_intset = bench.ask("OBJECT ENCODING c").contains("intset");
+                prop_assert_eq!(is_intset, (1..=512).contains(&expected.len()));
+            }
+            let common = (&one & &other).len();
+            prop_assert_eq!(bench.ask("SINTERCARD 2 a b LIMIT 20"), format!(":{}\r\n", common.min(20)));
+        }
+    }
 }
