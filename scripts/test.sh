@@ -29,6 +29,8 @@ STAGE_SECONDS_MAX=3000
 
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
+# Property tests draw the same cases in each run of the gate. A plain `cargo test` draws fresh ones.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 
 UNIT_TESTS=(env RUSTC_WRAPPER="$ROOT/scripts/rustc_unit_tests.sh" cargo test --locked --lib)
 # These two packages need neither the server nor its optimised dependencies.
