@@ -11,8 +11,8 @@
 #   --keep DIR         copy callgrind's files to DIR, for callgrind_annotate or kcachegrind
 #   --help             this text
 #
-# Measures: decode-set, decode-get, local-set, local-get, limited-get, coordinator-set; and local-X and coordinator-X, where X is
-# incr, hset, exec, script, series or group; and lone-incr, lone-setbit and lone-forwarded.
+# Measures: decode-set, decode-get, limited-get; and local-X and coordinator-X, where X is
+# set, get, incr, hset, exec, script, series or group; and lone-incr, lone-setbit and lone-forwarded.
 # Environment: RINGKV_BIN names the binary to measure (default: the release build).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh

@@ -13,6 +13,7 @@ neither the instructions that the kernel executes for the process nor the cost o
   coordinator-set         The same SETs, sent to one of three nodes with N=3 W=2, which has a copy of every key itself. Only this
                           node is counted: its work for the client, for its own copy, and for the two other replicas. The other
                           nodes run without valgrind.
+  coordinator-get         The GETs of local-get at that node, which has another replica check their versions.
   local-incr, local-hset  The same single node and clients, on 1,600 counters or hashes. No key occurs twice in a round, so no
                           update waits for another one. HSET overwrites the only field of its hash.
   local-exec              MULTI, an INCR and an HSET of two keys in one slot, and EXEC. The four commands are one operation.
@@ -109,6 +110,7 @@ SOURCES = {
     "local-get": ("local-get", None),
     "limited-get": ("limited-get", None),
     "coordinator-set": ("coordinator-set", None),
+    "coordinator-get": ("coordinator-get", None),
 } | {f"{kind}-{name}": (f"{kind}-{name}", None) for kind in ("local", "coordinator") for name in UPDATE_NAMES}
 SOURCES |= {f"lone-{name}": (f"lone-{name}", None) for name in LONE_NAMES}
 MEASURES = tuple(SOURCES)
