@@ -309,3 +309,8 @@ fn a_group_of_copies_is_admitted_with_all_that_it_holds() {
         Listings,Copies";
     assert_holds(features, 891_174_189..891_174_190);
 }
+
+#[test]
+fn a_change_at_a_node_that_was_just_cut_off_reaches_the_nodes_that_it_has_not_dialled_yet() {
+    assert_holds("Tables,ShortCuts", 891_179_239..891_179_240);
+}

@@ -16,7 +16,9 @@ use ringkv_base::ring::NodeNumber;
 use ringkv_base::topology::{Quorum, Role};
 use ringkv_base::util::task::{BoxedFuture, boxed, join_all};
 use ringkv_base::version::{Hlc, Version};
-use ringkv_peer::{Exchange, PeerMessage, PeerReply, Release, ServerRequest, TurnRequest, TurnStep};
+use ringkv_peer::{
+    Exchange, Health, LinkReport, PeerMessage, PeerReply, Release, ServerRequest, TurnRequest, TurnStep,
+};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -117,8 +119,14 @@ async fn reach_remaining_nodes(
     let is_heard =
         |node| Duration::from_millis(replica.silence_ms(node, replica.wall.now())) < replica.config.request_timeout();
     let has_replied = |node| published.peers.iter().any(|(peer, _)| *peer == node);
-    let remaining: Vec<_> =
-        nodes.others().filter(|&node| !has_replied(node) && (nodes.runs(node) || is_heard(node))).collect();
+    let mut remaining: Vec<_> = nodes.others().filter(|&node| !has_replied(node)).collect();
+    let is_known_to_run = |node| nodes.runs(node) || is_heard(node);
+    if !remaining.iter().copied().all(is_known_to_run) {
+        // A node that has just been cut off has no recent report of whom the others reach.
+        let reports = link_reports(coordinator, published).await;
+        let is_reached = |node| reports.iter().any(|report| !report.0.contains(&(node, Health::Down)));
+        remaining.retain(|&node| is_known_to_run(node) || is_reached(node));
+    }
     if remaining.is_empty() {
         return;
     }
@@ -128,6 +136,13 @@ async fn reach_remaining_nodes(
     sleep(2 * OFFER_INTERVAL).await;
     let offers = sharing.linked().filter(|node| remaining.contains(node)).map(|node| (node, 0)).collect();
     published.peers.extend(sharing.offer(offers).await);
+}
+
+/// Asks the peers that have replied to a change which nodes they do not reach.
+async fn link_reports(coordinator: &ConsistentHashingKvStore, published: &Published) -> Vec<LinkReport> {
+    let ask = |(peer, _): &(NodeNumber, _)| boxed(coordinator.peers.exchange(*peer, ServerRequest::Links.into()));
+    let responses = join_all(published.peers.iter().map(ask).collect()).await;
+    responses.iter().filter_map(|response| LinkReport::from_reply(response.replies.first()?)).collect()
 }
 
 impl<'a> Turn<'a> {
