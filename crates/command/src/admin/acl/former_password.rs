@@ -34,7 +34,7 @@ pub(super) fn is_secret_a_password(server: &Server) -> bool {
 }
 
 /// To be called after a change of `default`, before which [`is_secret_a_password`] held. `new` is a password that it
-/// has added. The future replaces the secret if that is due. If the members cannot agree now, a task tries again later.
+/// has added. The future replaces the secret if that is due. If the members cannot agree, a task tries again.
 pub(super) fn retire(server: &Server, new: Option<Secret>) -> impl Future<Output = ()> + use<> {
     // Nodes that restart with another password replace the secret by themselves.
     let is_due = !is_secret_a_password(server)
@@ -104,7 +104,8 @@ impl Retirement {
         }
         let wanted = agreed.next_settings().secret_epoch;
         let in_force = node.membership.until(|state| state.settings.secret_epoch >= wanted);
-        // The members have agreed, so they carry the change out in any case. It may be part of one that copies many keys.
+        // The members have agreed, so they carry the change out in any case.
+        // It may be part of one that copies many keys.
         if timeout(coordinator.replica.config.request_timeout() * SWITCH_TIMEOUTS, in_force).await.is_err() {
             tracing::warn!(
                 "the former password stays the secret of the nodes until the change of the cluster has ended"
