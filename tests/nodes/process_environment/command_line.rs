@@ -132,7 +132,10 @@ fn serve(directory: &Path, arguments: &str, input: &str) -> (Node, RawClient) {
     let log = File::create(directory.join("log")).unwrap();
     let mut node = Node(command.env_remove("RUST_LOG").stdin(Stdio::piped()).stderr(log).spawn().unwrap());
     node.0.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    (node, connect_to_socket(&socket))
+    let mut client = connect_to_socket(&socket);
+    // A node listens before it opens its directory. Only a reply shows that it has started, even a refusal.
+    client.ask(&["PING"]);
+    (node, client)
 }
 
 #[test]
