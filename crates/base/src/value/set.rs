@@ -2,18 +2,24 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::iter::Peekable;
 use std::sync::{Arc, OnceLock};
 
 use super::flat::{self, Flat};
 use super::integers::{self, Gaps};
 use super::limits::{SET_ENTRIES, SET_INTEGERS, SET_STRING};
 use super::members::{self, BY_MEMBER};
-use super::storage::Storage;
-use super::{Kind, Packed, TreeValue, Value, ValueRef, WrongType};
+use super::storage::{Either, Storage};
+use super::tree::Entry;
+use super::{Kind, Packed, Tree, TreeValue, Value, ValueRef, WrongType};
 
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Set);
 /// So many integers fit into a compact set, however long their texts are.
 const FITTING_INTEGERS: usize = 512;
+/// A lookup in a tree takes as long as a walk past so many members.
+const MEMBERS_PER_LOOKUP: usize = 8;
+/// So many sets of an intersection are walked at most. Each walk takes memory, and few members get to the later sets.
+const WALKS_MAX: usize = 4;
 
 /// A set that borrows a value until it is written to.
 #[derive(Clone, Debug)]
@@ -130,6 +136,21 @@ impl<'a> Set<'a> {
         members::range(self.storage(), positions).map(|(member, _)| member)
     }
 
+    /// The members that are also in all `others`, in the order of [`Self::iter`]. All trees have one order, so those of
+    /// a like size are walked side by side.
+    pub fn common_members<'s>(&'s self, others: &'s [Self]) -> impl Iterator<Item = &'s [u8]> {
+        let Some(own) = self.tree() else {
+            return Either::Flat(self.iter().filter(|member| others.iter().all(|other| other.contains(member))));
+        };
+        let is_walked = |tree: &&Tree| tree.len() / MEMBERS_PER_LOOKUP <= own.len();
+        let trees = others.iter().take(WALKS_MAX).map_while(|other| other.tree().filter(is_walked));
+        let mut walks: Vec<_> = trees.map(|tree| tree.iter().peekable()).collect();
+        let looked_up = &others[walks.len()..];
+        let in_walked = own.iter().filter(move |(key, _)| walks.iter_mut().all(|walk| walk_to(walk, key)));
+        let members = in_walked.map(|(key, _)| members::split_key(key).1);
+        Either::Tree(members.filter(|member| looked_up.iter().all(|other| other.contains(member))))
+    }
+
     /// The next cursor, which is zero at the end, and about `count` members from `cursor` on.
     #[must_use]
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl ExactSizeIterator<Item = &[u8]> + Clone) {
@@ -179,6 +200,13 @@ impl<'a> Set<'a> {
         Some(is_change)
     }
 
+    fn tree(&self) -> Option<&Tree> {
+        match &self.0 {
+            Form::Open(Storage::Trees(trees)) => Some(trees.get(BY_MEMBER)),
+            Form::Open(Storage::Flat(_)) | Form::Packed(..) => None,
+        }
+    }
+
     fn gaps(&self) -> Option<Gaps<'_>> {
         match &self.0 {
             Form::Open(_) => None,
@@ -210,6 +238,17 @@ impl<'m> FromIterator<&'m [u8]> for Set<'_> {
         }
         set
     }
+}
+
+/// Passes over the entries before `key`, and returns whether the next one has that key.
+fn walk_to<'t>(entries: &mut Peekable<impl Iterator<Item = Entry<'t>>>, key: &[u8]) -> bool {
+    while let Some((next, _)) = entries.peek() {
+        match (*next).cmp(key) {
+            Ordering::Less => entries.next(),
+            order => return order.is_eq(),
+        };
+    }
+    false
 }
 
 /// Whether the members are integers in ascending order if the set is compact.

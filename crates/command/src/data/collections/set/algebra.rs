@@ -101,9 +101,15 @@ fn collect(
 fn difference<'a>(sets: &[Set<'a>]) -> Set<'a> {
     let mut rest = sets[0].clone();
     for other in &sets[1..] {
-        let smaller = if other.len() < rest.len() { other.clone() } else { rest.clone() };
-        for member in smaller.iter().filter(|member| other.contains(member)) {
-            rest.remove(member);
+        if other.len() < rest.len() {
+            for member in other.iter() {
+                rest.remove(member);
+            }
+        } else {
+            let before = rest.clone();
+            for member in before.common_members(std::slice::from_ref(other)) {
+                rest.remove(member);
+            }
         }
     }
     rest
@@ -112,7 +118,7 @@ fn difference<'a>(sets: &[Set<'a>]) -> Set<'a> {
 /// The members of the smallest set that are in all others.
 fn common_members<'a>(sets: &'a mut [Set<'_>]) -> impl Iterator<Item = &'a [u8]> {
     sets.sort_by_key(Set::len);
-    sets[0].iter().filter(|member| sets[1..].iter().all(|set| set.contains(member)))
+    sets[0].common_members(&sets[1..])
 }
 
 /// SINTER key \[key ...\].
@@ -218,6 +224,17 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(16))]
 
         #[test]
+        fn sets_of_any_sizes_have_their_common_members(sizes in prop::collection::vec(1..3000_usize, 1..7)) {
+            let members = |(step, size): (usize, usize)| (0..size).map(move |number| format!("m{}", number * step));
+            let texts: Vec<BTreeSet<String>> = (1..).zip(sizes).map(|set| members(set).collect()).collect();
+            let mut sets: Vec<Set<'_>> = texts.iter().map(|set| set.iter().map(String::as_bytes).collect()).collect();
+            let expected = texts[0].iter().filter(|member| texts.iter().all(|set| set.contains(*member)));
+            let mut found: Vec<&[u8]> = common_members(&mut sets).collect();
+            found.sort_unstable();
+            prop_assert_eq!(found, expected.map(String::as_bytes).collect::<Vec<_>>());
+        }
+
+        #[test]
         fn sets_of_integers_combine_as_sets_of_numbers_do(one in integer_set(), other in integer_set()) {
             let mut bench = TestBench::single_node();
             for (key, set) in [("a", &one), ("b", &other)] {
@@ -225,7 +242,8 @@ mod tests {
                     bench.ask(&format!("SADD {key} {number}"));
                 }
             }
-            for (command, expected) in [("SINTER", &one & &other), ("SUNION", &one | &other), ("SDIFF", &one - &other)] {
+            let results = [("SINTER", &one & &other), ("SUNION", &one | &other), ("SDIFF", &one - &other)];
+            for (command, expected) in results {
                 prop_assert_eq!(&members_of(&bench.ask(&format!("{command} a b"))), &expected);
                 prop_assert_eq!(bench.ask(&format!("{command}STORE c a b")), format!(":{}\r\n", expected.len()));
                 prop_assert_eq!(&members_of(&bench.ask("SMEMBERS c")), &expected);
