@@ -11,7 +11,7 @@ use super::limits::{HASH_ENTRIES, HASH_STRING};
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
 use super::tree::Entry;
-use super::{Kind, Tree, TreeValue, Value, ValueRef, WrongType};
+use super::{Kind, Packed, Tree, TreeValue, Value, ValueRef, WrongType};
 use crate::time::UnixMs;
 
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Hash);
@@ -41,6 +41,26 @@ impl Value {
     }
 }
 
+/// The value of a field of a packed hash, unless that has expired at `now`.
+fn packed_field<'a>(hash: Packed<'a>, field: &[u8], now: UnixMs) -> Option<&'a [u8]> {
+    let mut found = None;
+    for (tree, (key, value)) in hash.hash_entries() {
+        if tree == BY_MEMBER {
+            if members::split_key(key).1 == field {
+                found = Some(value);
+            }
+            continue;
+        }
+        // The expiries follow the fields, and begin with the earliest.
+        match field_expiries::parse((key, value)) {
+            Some((_, expires_at)) if expires_at > now => break,
+            Some((expired, _)) if expired == field => return None,
+            _ => {}
+        }
+    }
+    found
+}
+
 impl Default for Hash<'_> {
     fn default() -> Self {
         Self::of(Storage::Flat(Flat::open(&EMPTY)))
@@ -54,6 +74,23 @@ impl<'a> Hash<'a> {
     /// If the value is not a hash.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
         Storage::open(value, &EMPTY).map(Self::of)
+    }
+
+    /// Shows `act` the value that one field has at `now`. That takes less than to [open](Self::open) a packed hash.
+    ///
+    /// # Errors
+    /// If the value is not a hash.
+    #[inline]
+    pub fn with_field<T>(
+        value: Option<ValueRef<'a>>,
+        field: &[u8],
+        now: UnixMs,
+        act: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Result<T, WrongType> {
+        Ok(match value {
+            Some(ValueRef::Packed(packed)) if packed.kind() == Kind::Hash => act(packed_field(packed, field, now)),
+            _ => act(Self::open(value)?.at(now).get(field)),
+        })
     }
 
     /// Opens trees so that writes change them where they are.

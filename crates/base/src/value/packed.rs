@@ -1,7 +1,7 @@
 //! Small collections as a record keeps them, where the form that commands work on would waste memory.
 //!
 //! A set of integers has texts for members, and a hash with an expiry has two trees of at least 1 KB each. A record
-//! *packs* these, and whoever opens the value unpacks it, except to add or remove an integer. Packed bytes never leave the process.
+//! *packs* these, and whoever opens the value unpacks it, except to add or remove an integer, or to read one field. Packed bytes never leave the process.
 //!
 //! ```text
 //! packed = tag  unpacked_size:u16le  body_size:u16le  body
@@ -15,7 +15,7 @@ use super::flat::{self, Flat};
 use super::integers::{self, Gaps};
 use super::limits::SET_INTEGERS;
 use super::storage::{Storage, Trees};
-use super::tree::TreeBuilder;
+use super::tree::{Entry, TreeBuilder};
 use super::wire::{self, Reader};
 use super::{DecodeError, Kind, TreeValue, Value, ValueRef};
 use crate::time::UnixMs;
@@ -25,6 +25,7 @@ const PACKED: u8 = 0x20;
 const SET: u8 = PACKED | wire::tag_of(Kind::Set);
 const HASH: u8 = PACKED | wire::tag_of(Kind::Hash);
 const HEADER: usize = 5;
+const OWN_ENCODING: &str = "this process has encoded the hash";
 
 /// A borrowed collection in packed form.
 #[derive(Clone, Copy, Debug)]
@@ -70,8 +71,29 @@ impl<'a> Packed<'a> {
         if let Some(gaps) = self.gaps() {
             return Storage::Flat(gaps.to_flat(self.byte_len()));
         }
-        let hash = read_hash(Reader(&self.0[HEADER + size_of::<u64>()..])).expect("this process has encoded the hash");
+        let hash = read_hash(self.hash_reader()).expect(OWN_ENCODING);
         Storage::Trees(Trees::Owned(Arc::new(hash)))
+    }
+
+    /// The entries of a hash in their order, each with the index of its tree.
+    pub(super) fn hash_entries(self) -> impl Iterator<Item = (usize, Entry<'a>)> {
+        let mut reader = self.hash_reader();
+        let trees = reader.number().expect(OWN_ENCODING);
+        let (mut begun_trees, mut entries_left) = (0, 0);
+        std::iter::from_fn(move || {
+            while entries_left == 0 && begun_trees < trees {
+                entries_left = reader.number().expect(OWN_ENCODING);
+                begun_trees += 1;
+            }
+            entries_left = usize::checked_sub(entries_left, 1)?;
+            let mut bytes = || reader.bytes().expect(OWN_ENCODING);
+            Some((begun_trees - 1, (bytes(), bytes())))
+        })
+    }
+
+    /// The encoding of a hash, behind its tag.
+    fn hash_reader(self) -> Reader<'a> {
+        Reader(&self.0[HEADER + size_of::<u64>() + 1..])
     }
 
     pub(super) fn kind(self) -> Kind {
@@ -142,7 +164,6 @@ fn with_header(tag: u8, byte_len: usize, write_body: impl FnOnce(&mut Vec<u8>) -
 
 /// Decodes the trees of a hash without checking their entries.
 fn read_hash(mut reader: Reader<'_>) -> Result<TreeValue, DecodeError> {
-    reader.byte()?;
     let mut hash = TreeValue::new(Kind::Hash, reader.number()?);
     for tree in &mut hash.trees {
         let mut builder = TreeBuilder::default();

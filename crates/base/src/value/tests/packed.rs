@@ -99,5 +99,11 @@ fn a_small_hash_with_expiries_is_the_same_when_packed() {
         let (packed, rest) = ValueRef::split_collection(&bytes);
         assert_eq!(rest, b"more");
         assert_alike(packed, &value);
+        for field in (0..=fields).map(|field| format!("{field:width$}")) {
+            for now in [2, 3, 5, 100].map(UnixMs) {
+                let read = |hash| Hash::with_field(Some(hash), field.as_bytes(), now, |found| found.map(Vec::from));
+                assert_eq!(read(packed), read(value.as_ref()), "{field} at {now}");
+            }
+        }
     }
 }

@@ -19,8 +19,16 @@ const DRAWS_MAX: usize = 64;
 
 /// HGET key field.
 pub(super) fn hget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    context.optional_bulk(open(context)?.get(context.args[2]));
-    Ok(())
+    reply_to_field(context, UpdateContext::optional_bulk)
+}
+
+/// Has `reply` answer with the value of the one field that the command names.
+fn reply_to_field<'a>(
+    context: &mut UpdateContext<'a>,
+    reply: impl FnOnce(&mut UpdateContext<'a>, Option<&[u8]>),
+) -> Result<(), CommandError> {
+    let hash = context.current[0].map(|current| current.value);
+    Ok(Hash::with_field(hash, context.args[2], context.now, |value| reply(context, value))?)
 }
 
 /// HMGET key field \[field ...\].
@@ -36,14 +44,12 @@ pub(super) fn hmget(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 
 /// HEXISTS key field.
 pub(super) fn hexists(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    context.integer(open(context)?.get(context.args[2]).is_some().into());
-    Ok(())
+    reply_to_field(context, |context, value| context.integer(value.is_some().into()))
 }
 
 /// HSTRLEN key field.
 pub(super) fn hstrlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    context.length(open(context)?.get(context.args[2]).map_or(0, <[u8]>::len));
-    Ok(())
+    reply_to_field(context, |context, value| context.length(value.map_or(0, <[u8]>::len)))
 }
 
 /// HLEN key.

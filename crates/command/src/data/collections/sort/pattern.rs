@@ -96,7 +96,7 @@ pub(super) fn look_up<'a: 'e, 'e>(
 
 fn read<'a>(value: ValueRef<'a>, field: Option<&[u8]>, now: UnixMs) -> Named<'a> {
     match field {
-        Some(field) => Hash::open(Some(value)).ok()?.at(now).get(field).map(|value| Cow::Owned(value.to_vec())),
+        Some(field) => Hash::with_field(Some(value), field, now, |found| Some(Cow::Owned(found?.to_vec()))).ok()?,
         None => value.as_string().map(StringRef::to_bytes),
     }
 }
