@@ -25,16 +25,30 @@ pub(super) fn ranks(body: &[u8]) -> impl Iterator<Item = [u8; 4]> {
 
 /// Raises each of `registers` to the one in `body`.
 pub(super) fn merge_into(body: &[u8], registers: &mut Registers) {
-    for (registers, ranks) in registers.as_chunks_mut::<4>().0.iter_mut().zip(ranks(body)) {
-        for (register, rank) in registers.iter_mut().zip(ranks) {
-            *register = rank.max(*register);
-        }
+    let mut ranks: Registers = [0; REGISTERS];
+    for (ranks, packed) in ranks.as_chunks_mut().0.iter_mut().zip(body.as_chunks().0) {
+        *ranks = unpack_eight(*packed);
+    }
+    for (register, rank) in registers.iter_mut().zip(ranks) {
+        *register = rank.max(*register);
     }
 }
 
-/// The bytes of the registers.
-pub(super) fn encode(registers: &Registers) -> impl Iterator<Item = u8> {
-    registers.as_chunks().0.iter().copied().flat_map(pack)
+/// Writes all registers.
+pub(super) fn encode(registers: &Registers, body: &mut [u8]) {
+    for (packed, ranks) in body.as_chunks_mut().0.iter_mut().zip(registers.as_chunks().0) {
+        *packed = pack(*ranks);
+    }
+}
+
+/// As [`unpack`], for twice as many. Each step moves the upper half of each group of bits away from the lower half.
+fn unpack_eight(packed: [u8; 6]) -> [u8; 8] {
+    let mut bytes = [0; 8];
+    bytes[..6].copy_from_slice(&packed);
+    let all = u64::from_le_bytes(bytes);
+    let fours = all & 0x00ff_ffff | (all & 0xffff_ff00_0000) << 8;
+    let pairs = fours & 0x0000_0fff_0000_0fff | (fours & 0x00ff_f000_00ff_f000) << 4;
+    (pairs & 0x003f_003f_003f_003f | (pairs & 0x0fc0_0fc0_0fc0_0fc0) << 2).to_le_bytes()
 }
 
 fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {

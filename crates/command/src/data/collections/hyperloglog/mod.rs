@@ -84,10 +84,11 @@ fn merge(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (registers, any_dense) = union(context)?;
     let mut sketch = open(context, 0)?;
     if any_dense {
-        sketch.make_dense()?;
-    }
-    for (index, &rank) in registers.iter().enumerate().filter(|&(_, &rank)| rank > 0) {
-        sketch.raise(index, rank)?;
+        sketch.set_dense(&registers);
+    } else {
+        for (index, &rank) in registers.iter().enumerate().filter(|&(_, &rank)| rank > 0) {
+            sketch.raise(index, rank)?;
+        }
     }
     context.store(0, Some(sketch.into_bytes().into()));
     context.ok();

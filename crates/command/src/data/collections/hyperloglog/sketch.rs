@@ -88,15 +88,22 @@ impl<'a> Sketch<'a> {
         Ok(is_lower)
     }
 
-    /// Changes to the dense encoding.
-    pub(super) fn make_dense(&mut self) -> Result<(), Corrupt> {
-        if !self.is_dense() {
-            let mut registers = [0; REGISTERS];
-            self.merge_into(&mut registers)?;
-            self.0 = self.0[..HEADER_BYTES].iter().copied().chain(dense::encode(&registers)).collect();
-            self.0.to_mut()[ENCODING_AT] = DENSE;
-        }
+    /// Changes from the sparse to the dense encoding.
+    fn make_dense(&mut self) -> Result<(), Corrupt> {
+        let mut registers = [0; REGISTERS];
+        self.merge_into(&mut registers)?;
+        self.set_dense(&registers);
         Ok(())
+    }
+
+    /// Gives it these registers, in the dense encoding.
+    pub(super) fn set_dense(&mut self, registers: &Registers) {
+        let mut bytes = vec![0; HEADER_BYTES + dense::BYTES];
+        let (header, body) = bytes.split_at_mut(HEADER_BYTES);
+        header.copy_from_slice(&self.0[..HEADER_BYTES]);
+        header[ENCODING_AT] = DENSE;
+        dense::encode(registers, body);
+        self.0 = bytes.into();
     }
 
     /// The string to store after a change, with its count marked as out of date.
