@@ -292,7 +292,7 @@ fn narrow(
         (Source::Score, _) if plan.needs_statistics() => Ok(None),
         (Source::Score | Source::Nothing, _) => first_of((index.orders.writes.iter(), false), wanted, work),
         (Source::Number(field), is_descending) if let Lookup::Numbers(numbers) = &index.fields[field].lookup => {
-            first_of((numbers.in_order(), is_descending), wanted, work)
+            first_of((numbers.in_order(plan.query.condition.required_range(field)), is_descending), wanted, work)
         }
         (Source::Field(field) | Source::LowerCase(field), is_descending)
             if let Some(order) = index.orders.of_text(field) =>

@@ -122,6 +122,15 @@ impl Query {
 }
 
 impl Condition {
+    /// A range in which each document that meets it has a number of `field`.
+    pub(super) fn required_range(&self, field: usize) -> Option<&RangeInclusive<f64>> {
+        if let Self::And(conditions) = self {
+            return conditions.iter().find_map(|condition| condition.required_range(field));
+        }
+        let Self::Range { field: own, range } = self else { return None };
+        (*own == field).then_some(range)
+    }
+
     /// The words that count toward scores, in the order of the query.
     pub(super) fn scored_words<'a>(&'a self, found: &mut Vec<&'a Words>) {
         match self {
