@@ -94,7 +94,28 @@ async fn many_keys_are_counted_only_by_nodes_whose_copies_are_complete() {
         // With three nodes, it reaches no two replicas that are equal.
         assert_count(&cluster, BEHIND, "DBSIZE", MANY + FEW).await;
         heal(&cluster).await;
+        let began = tokio::time::Instant::now();
         assert_count(&cluster, BEHIND, "DBSIZE", MANY + FEW).await;
+        assert!(began.elapsed().as_millis() < 60, "it has waited {:?} for its own repair", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filtered_scan_shows_the_newest_type_of_each_key_although_a_replica_has_missed_it() {
+    for (nodes, read_quorum) in [(3, 2), (3, 1), (5, 2)] {
+        let setup = Setup::new(nodes, (3, 2, read_quorum)).without_anti_entropy().hint_bytes_max(0);
+        let cluster = with_missed_writes(setup, FEW).await;
+        assert_count(&cluster, 0, "DEL shared:7", 1).await;
+        assert_count(&cluster, 0, "SADD shared:7 member", 1).await;
+        heal(&cluster).await;
+        let none = ClientReply::value("*2\r\n$1\r\n0\r\n*0");
+        assert_eq!(cluster.call(BEHIND, "SCAN 0 COUNT 1000 MATCH deleted:* TYPE string").await, none);
+        let page = |key: &str| ClientReply::value(&format!("*2\r\n$1\r\n0\r\n*1\r\n$8\r\n{key}"));
+        assert_eq!(cluster.call(BEHIND, "SCAN 0 COUNT 1000 MATCH m*:7 TYPE string").await, page("missed:7"));
+        if read_quorum > 1 {
+            assert_eq!(cluster.call(BEHIND, "SCAN 0 COUNT 1000 TYPE set").await, page("shared:7"));
+            assert_eq!(cluster.call(BEHIND, "SCAN 0 COUNT 1000 MATCH s*:7 TYPE string").await, none);
+        }
     }
 }
 

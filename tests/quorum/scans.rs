@@ -11,7 +11,12 @@ use super::*;
 
 /// One call of SCAN.
 async fn scan(cluster: &TestCluster, node: usize, from: ScanPosition, count: usize) -> ScannedKeys {
-    cluster.node(node).coordinator.scan(ScanRange::ALL.from(from), count).await.expect("enough replicas are there")
+    cluster
+        .node(node)
+        .coordinator
+        .scan(ScanRange::ALL.from(from), None, count)
+        .await
+        .expect("enough replicas are there")
 }
 
 /// A whole iteration, with each call at the next of `nodes`. `between` runs before each call.
@@ -216,7 +221,7 @@ async fn a_scan_fails_with_too_few_replicas() {
     cluster.crash(2);
     cluster.wait_until("2 is missed", |cluster| !cluster.is_linked(0, 2)).await;
     let coordinator = cluster.node(0).coordinator;
-    let error = coordinator.scan(ScanRange::ALL, 10).await.expect_err("one replica is not enough").to_string();
+    let error = coordinator.scan(ScanRange::ALL, None, 10).await.expect_err("one replica is not enough").to_string();
     assert_eq!(error, "NOQUORUM 1 of 2 replicas answered (too few replicas of slot 0 can be reached)");
     assert_eq!(
         coordinator.random_key(ringkv::database::Database::DEFAULT, || 7).await.map(|key| key.is_some()),

@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["pubsub", "tls", "rdb"],
             &["topology", "health", "activity"],
-            &["config", "codec", "clock", "flush", "ledger"],
+            &["config", "codec", "clock", "flush", "ledger", "scan_filter"],
             &["binary", "hash_tags"],
             &["version", "value", "database", "record"],
             &["ring"],

@@ -31,6 +31,7 @@ pub mod rdb;
 pub mod record;
 pub mod redis_version;
 pub mod ring;
+pub mod scan_filter;
 pub mod time;
 pub mod timeouts;
 pub mod tls;

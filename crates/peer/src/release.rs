@@ -22,6 +22,7 @@
 //!   (`coordinator/reads/strict.rs`, `coordinator/reads/one_pass.rs`).
 //! * It does not know [`PeerRequest::ReadDecided`](crate::PeerRequest::ReadDecided), so no read asks it as a proposer
 //!   (`coordinator/batch/counted_reads.rs`).
+//! * It takes no pattern or type with `RSCAN`, so replicas list all keys of a page (`coordinator/cluster/scan.rs`).
 //! * It knows no numbers of messages, so none has one, is held or is deposited while it is left
 //!   (`coordinator/cluster/publish/numbering.rs`, `coordinator/cluster/publish/deposits.rs`).
 //! * It passes on the unsaved entries of the settings, but does not apply them. So CONFIG SET and CLIENT PAUSE do not reach it,

@@ -29,6 +29,7 @@ mod outcome;
 mod records;
 mod removal;
 mod slot_cell;
+mod slot_set;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -39,7 +40,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use foldhash::SharedSeed;
 use foldhash::fast::SeedableRandomState;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use ringkv_base::mutation::{Mutation, is_on};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
@@ -93,6 +94,7 @@ pub(crate) use updates::ledger::Ledger;
 pub use updates::value_cache::ValueCache;
 pub use updates::value_cache::detached_record;
 
+use listing::totals::Totals;
 use records::external::build_record;
 use records::max_hlc::MaxHlcs;
 use records::record::arriving;
@@ -102,12 +104,12 @@ use removal::eviction::KeyMemory;
 use removal::expiry_index::ExpiryIndex;
 use removal::flush::FlushTracker;
 use slot_cell::SlotCell;
+use slot_set::SlotSet;
 use updates::fences::{Fences, LedgerView};
 use updates::intents::Intents;
 use updates::promise::Promises;
 use writes::commit::{CommitRules, SlotContext};
 use writes::copy::CopyOrigin;
-use writes::dirty::DirtySlots;
 use writes::uncommitted::{DRAIN_BATCH_MIN, UncommittedIndex};
 
 /// Committed entries are freed at once if pending writes take more than this fraction of their bound, or than so many bytes.
@@ -139,8 +141,9 @@ pub struct LocalKvStore {
     slots: Box<[SlotCell; SLOT_COUNT as usize]>,
     /// Held during a step of [`ManyKeys`]. A second one would keep slots locked while it waits for those of the first.
     many_keys_turn: Mutex<()>,
-    /// Slots that a sweep has to visit.
-    dirty: DirtySlots,
+    /// The slots with pending writes, which a sweep has to visit.
+    dirty: SlotSet,
+    totals: Totals,
     max_hlcs: MaxHlcs,
     expiry_index: ExpiryIndex,
     /// The hashes in which the sweep has found expired fields.
@@ -173,7 +176,8 @@ impl LocalKvStore {
         Self {
             slots: cells(),
             many_keys_turn: Mutex::default(),
-            dirty: DirtySlots::new(),
+            dirty: SlotSet::new(),
+            totals: Totals::new(),
             max_hlcs: MaxHlcs::new(),
             expiry_index: ExpiryIndex::default(),
             due_hashes: DueHashes::default(),
@@ -245,7 +249,7 @@ impl LocalKvStore {
     ) -> (Version, Prior) {
         let content = arriving(record, now);
         if !self.commit_rules.is_replicated() {
-            let mut table = self.slots[slot.as_usize()].lock();
+            let mut table = self.lock_to_change(slot);
             if let Some(done) = table.overwrite(
                 self.hashed(record.key),
                 content,
@@ -374,8 +378,7 @@ impl LocalKvStore {
         let at_least = if is_short { 1 } else { DRAIN_BATCH_MIN };
         self.uncommitted.drain_committed(node, (incarnation, lowest_uncommitted), at_least, |slots| {
             self.prefetch_pending(slots);
-            let purge =
-                |&slot: &Slot| self.slots[slot.as_usize()].lock().pending.purge_and_recycle(&self.context(slot, now));
+            let purge = |&slot: &Slot| self.lock_to_change(slot).pending.purge_and_recycle(&self.context(slot, now));
             self.uncommitted_bytes.fetch_sub(slots.iter().map(purge).sum(), Ordering::Relaxed);
         });
     }
@@ -460,11 +463,17 @@ impl LocalKvStore {
         }
     }
 
+    /// Locks a slot for a change.
+    #[inline]
+    fn lock_to_change(&self, slot: Slot) -> MutexGuard<'_, SlotTable> {
+        self.slots[slot.as_usize()].lock().into_mutable(slot, &self.totals)
+    }
+
     /// Purges a slot, lets `act` change it, and updates the counters of pending memory and expiries.
     #[inline]
     fn change<T>(&self, slot: Slot, now: UnixMs, act: impl FnOnce(&mut SlotTable, &SlotContext<'_>) -> T) -> T {
         let context = self.context(slot, now);
-        let mut table = self.slots[slot.as_usize()].lock();
+        let mut table = self.lock_to_change(slot);
         let bytes_before = table.pending.bytes();
         table.pending.purge(&context);
         let outcome = act(&mut table, &context);

@@ -1,10 +1,12 @@
 //! The lock of a slot, and how its holder learns that another thread waits for it.
 
+use std::ops::Deref;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use ringkv_base::ring::Slot;
 
+use super::listing::totals::Totals;
 use super::records::slot_table::SlotTable;
 
 /// An ordinary holder is done sooner, so ordinary contention does not reach [`AWAITED`].
@@ -16,7 +18,10 @@ static AWAITED: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 /// A slot behind its lock, in a cache line of its own.
 #[derive(Default)]
 #[repr(align(64))]
-pub(super) struct SlotCell(pub(super) Mutex<SlotTable>);
+pub(super) struct SlotCell(Mutex<SlotTable>);
+
+/// A slot that is locked, and can only be read.
+pub(super) struct LockedTable<'a>(MutexGuard<'a, SlotTable>);
 
 const _: () =
     assert!(size_of::<SlotCell>() == 64, "a slot that takes two cache lines costs every request one more miss");
@@ -28,8 +33,16 @@ impl SlotCell {
     }
 
     #[inline]
-    pub(super) fn lock(&self) -> MutexGuard<'_, SlotTable> {
-        self.0.try_lock().unwrap_or_else(|| self.wait_for_lock())
+    pub(super) fn lock(&self) -> LockedTable<'_> {
+        LockedTable(self.0.try_lock().unwrap_or_else(|| self.wait_for_lock()))
+    }
+
+    pub(super) fn try_lock(&self) -> Option<LockedTable<'_>> {
+        self.0.try_lock().map(LockedTable)
+    }
+
+    pub(super) fn try_lock_for(&self, time: Duration) -> Option<LockedTable<'_>> {
+        self.0.try_lock_for(time).map(LockedTable)
     }
 
     #[cold]
@@ -44,6 +57,24 @@ impl SlotCell {
             awaited.swap_remove(position);
             table
         })
+    }
+}
+
+impl<'a> LockedTable<'a> {
+    /// Allows changes of this table, which is that of `slot`. Nothing else does, so the totals miss no change.
+    #[inline]
+    pub(super) fn into_mutable(self, slot: Slot, totals: &Totals) -> MutexGuard<'a, SlotTable> {
+        totals.note_change(slot);
+        self.0
+    }
+}
+
+impl Deref for LockedTable<'_> {
+    type Target = SlotTable;
+
+    #[inline]
+    fn deref(&self) -> &SlotTable {
+        &self.0
     }
 }
 

@@ -401,7 +401,20 @@ impl Replica {
     /// Live keys in the slots whose first replica among `alive` is this node. The sum over all of them counts every key
     /// once.
     pub(crate) fn count_keys(&self, alive: &[NodeNumber]) -> u64 {
+        if self.counts_all_slots(alive) {
+            return self.store.counts().live_keys as u64;
+        }
         self.counted_slots(alive).map(|slot| self.store.live_keys(slot) as u64).sum()
+    }
+
+    /// Whether this node keeps every slot, and is the only one among `alive`.
+    fn counts_all_slots(&self, alive: &[NodeNumber]) -> bool {
+        alive == [self.number] && self.keeps_all_slots()
+    }
+
+    /// Whether this node is a replica of every slot.
+    pub(crate) fn keeps_all_slots(&self) -> bool {
+        self.topology.is_fully_replicated() && self.topology.replicas(Slot::FIRST).contains(self.number)
     }
 
     /// The slots whose first replica among `alive` is this node.

@@ -17,12 +17,12 @@ mod section;
 mod statistics;
 
 use std::cell::OnceCell;
-use std::collections::HashSet;
 use std::env;
 use std::fmt::{Display, Write as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use foldhash::HashSet;
 use redis_protocol::resp3::types::VerbatimStringFormat;
 use ringkv_base::activity::ratio;
 use ringkv_base::activity::report::{ACTIVITY, HISTORY, encode};
@@ -95,7 +95,7 @@ struct Report<'a> {
     /// Whether the user may list the users.
     shows_users: bool,
     view: ClientView,
-    /// Computed at most once per reply, because it visits every slot.
+    /// Computed at most once per reply, so that its fields agree.
     counts: OnceCell<StoreCounts>,
     /// The names of the fields so far.
     field_names: HashSet<String>,
@@ -112,7 +112,7 @@ impl<'a> Report<'a> {
             shows_users: false,
             view: ClientView::default(),
             counts: OnceCell::new(),
-            field_names: HashSet::new(),
+            field_names: HashSet::default(),
             text: String::new(),
         }
     }

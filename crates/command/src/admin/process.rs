@@ -5,6 +5,7 @@
 use std::env::consts;
 use std::fmt;
 use std::fs;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Clock ticks per second in `/proc`: the same on every Linux, whatever the kernel's own tick is.
@@ -53,21 +54,23 @@ impl fmt::Display for Ticks {
 }
 
 /// System, release and architecture, such as `Linux 6.1.0 x86_64`.
-pub(super) fn operating_system() -> String {
-    match fs::read_to_string("/proc/sys/kernel/osrelease") {
+pub(super) fn operating_system() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| match fs::read_to_string("/proc/sys/kernel/osrelease") {
         Ok(release) => format!("Linux {} {}", release.trim(), consts::ARCH),
         Err(_) => format!("{} {}", consts::OS, consts::ARCH),
-    }
+    });
+    &NAME
 }
 
 /// The memory of this process.
 pub(super) fn memory() -> Memory {
+    static SYSTEM_KILOBYTES: LazyLock<u64> =
+        LazyLock::new(|| number_after(&fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemTotal:"));
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     Memory {
         resident: number_after(&status, "VmRSS:") * 1024,
         resident_peak: number_after(&status, "VmHWM:") * 1024,
-        system: number_after(&machine, "MemTotal:") * 1024,
+        system: *SYSTEM_KILOBYTES * 1024,
     }
 }
 

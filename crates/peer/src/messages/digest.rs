@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ringkv_base::codec::reply;
+use ringkv_base::ring::{SLOT_COUNT, Slot};
 use ringkv_base::version::{parse_hex, to_hex};
 
 use super::wire::{ParseError, bulk_number, parse_number, wrong_argument, wrong_arguments};
@@ -23,6 +24,13 @@ pub enum DigestScope {
 impl DigestScope {
     /// How many groups there are.
     pub const GROUPS: u8 = 128;
+
+    /// The group of a slot.
+    #[must_use]
+    #[expect(clippy::cast_possible_truncation, reason = "the quotient is below the number of groups")]
+    pub fn group_of(slot: Slot) -> u8 {
+        (slot.number() / (SLOT_COUNT / u16::from(Self::GROUPS))) as u8
+    }
 
     /// Appends the request.
     pub(crate) fn encode(self, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@
 //! `RINGKV_GOLDEN=show cargo test golden -- --nocapture` prints the lines as this build writes them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkv_base::codec::Protocol;
@@ -13,6 +14,7 @@ use ringkv_base::flush::{FlushMarker, FlushMarkers};
 use ringkv_base::pubsub::{Deposit, Lane, Message, MessageNumber, NameFilter, SubscriptionKind, SubscriptionQuery};
 use ringkv_base::record::Record;
 use ringkv_base::ring::{NodeId, NodeNumber, ScanPosition, Slot};
+use ringkv_base::scan_filter::ScanFilter;
 use ringkv_base::time::UnixMs;
 use ringkv_base::topology::ClusterId;
 use ringkv_base::util::phases::PhaseTimes;
@@ -269,9 +271,16 @@ fn requests_for_listings_keep_their_bytes() {
         count: 10,
         nodes: nodes.clone(),
         database: None,
+        filter: None,
     };
-    let of_database =
-        PeerScanRequest { from: ScanPosition::FIRST, nodes: vec![NodeNumber(2)], database: Database::new(7), ..scan };
+    let of_database = PeerScanRequest {
+        from: ScanPosition::FIRST,
+        nodes: vec![NodeNumber(2)],
+        database: Database::new(7),
+        ..scan.clone()
+    };
+    let filter = ScanFilter::new(b"a*", Some(Kind::Set)).map(Arc::new);
+    let filtered = PeerScanRequest { filter, ..of_database.clone() };
     let requests = vec![
         ("keys", PeerRequest::Keys { slot: slot(16383), from: 0 }),
         ("keys-further", PeerRequest::Keys { slot: slot(0), from: 7 }),
@@ -282,6 +291,7 @@ fn requests_for_listings_keep_their_bytes() {
         ("count-in", PeerRequest::CountIn { alive: vec![NodeNumber(2)], database: Database::DEFAULT }),
         ("scan", PeerRequest::Scan(scan)),
         ("scan-database", PeerRequest::Scan(of_database)),
+        ("scan-filtered", PeerRequest::Scan(filtered)),
         ("pick", PeerRequest::RandomKey { random: [1, u64::MAX], nodes }),
         ("sums", PeerRequest::SlotDigests(vec![slot(1), slot(16383)])),
     ];
@@ -302,6 +312,7 @@ fn listings_keep_their_bytes() {
         flush_markers: self::version(9).into(),
         stop,
         keys: vec![scanned(false), scanned(true)],
+        left_out: 0,
     };
     let mut with_database = FlushMarkers::default();
     with_database.advance(self::version(5).into(), true);
@@ -313,6 +324,7 @@ fn listings_keep_their_bytes() {
         ("digests-with-database", PeerReply::Digests { flush_markers: with_database, digests: Vec::new() }),
         ("scan", PeerReply::Scan(scan(None))),
         ("scan-stop", PeerReply::Scan(scan(Some(position)))),
+        ("scan-filtered", PeerReply::Scan(PeerScanReply { keys: Vec::new(), left_out: 12, ..scan(None) })),
     ];
     assert_golden_replies(LISTINGS, &replies);
 }

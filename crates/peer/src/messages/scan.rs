@@ -3,11 +3,15 @@
 //! One request covers many slots, because most may be empty. Only as many replicas of a slot reply as are needed: the
 //! request names the nodes that the sender can reach, so each knows for which slots it is one of the first.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringkv_base::codec::reply;
 use ringkv_base::database::Database;
 use ringkv_base::flush::MarkerSet;
 use ringkv_base::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
+use ringkv_base::scan_filter::ScanFilter;
+use ringkv_base::value::Kind;
 use ringkv_base::version::{VERSION_TEXT_BYTES, Version};
 
 use super::request::{PeerRequest, parse_database};
@@ -17,10 +21,12 @@ use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_slo
 pub(super) const SCAN: &[u8] = b"SCAN";
 /// In place of the position where a reply stops, if it does not stop early.
 const NO_STOP: &[u8] = b"-";
+/// In place of the type of a filter that has none.
+const ANY_KIND: &str = "-";
 /// Follows the version of a tombstone.
 const GONE: &[u8] = b" gone";
 
-/// A request for keys: `RSCAN cursor end-slot count node[,node..] [database]`.
+/// A request for keys: `RSCAN cursor end-slot count node[,node..] [database] [type pattern]`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerScanRequest {
     /// The position from which keys are wanted.
@@ -34,10 +40,13 @@ pub struct PeerScanRequest {
     pub nodes: Vec<NodeNumber>,
     /// The database whose keys are wanted, if not those of all.
     pub database: Option<Database>,
+    /// Keys that it rules out are not wanted, but are a part of the `count`.
+    pub filter: Option<Arc<ScanFilter>>,
 }
 
 /// The reply: an array of `SCAN`, the flush markers, where the reply stops or `-`, then the key and the version
-/// of each record, with the word `gone` after the version of a tombstone.
+/// of each record, with the word `gone` after the version of a tombstone. The number of keys that were left out
+/// follows, unless it is 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerScanReply {
     /// The flush markers that the receiver has applied. What they cover is gone, even where a node has missed a flush.
@@ -46,6 +55,8 @@ pub struct PeerScanReply {
     pub stop: Option<ScanPosition>,
     /// The keys in the order of their positions.
     pub keys: Vec<ScannedKey>,
+    /// How many live keys the filter has left out.
+    pub left_out: usize,
 }
 
 /// A key in a reply.
@@ -61,7 +72,7 @@ pub struct ScannedKey {
 
 impl PeerScanRequest {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        reply::array(out, 5 + usize::from(self.database.is_some()));
+        reply::array(out, 5 + usize::from(self.database.is_some()) + 2 * usize::from(self.filter.is_some()));
         reply::bulk(out, b"RSCAN");
         bulk_number(self.from.cursor(), out);
         bulk_number(self.end_slot.into(), out);
@@ -70,18 +81,33 @@ impl PeerScanRequest {
         if let Some(database) = self.database {
             bulk_number(database.number().into(), out);
         }
+        if let Some(filter) = &self.filter {
+            reply::bulk(out, filter.kind().map_or(ANY_KIND, Kind::name).as_bytes());
+            reply::bulk(out, filter.pattern());
+        }
     }
 
     /// Reads the arguments after the name; `None` if there are too few or too many.
     pub(crate) fn parse(args: &[&[u8]]) -> Option<Result<Self, ParseError>> {
-        let (&[from, end_slot, count, nodes], database @ ([] | [_])) = args.split_first_chunk()? else { return None };
+        let (&[from, end_slot, count, nodes], rest) = args.split_first_chunk()?;
+        let (database, filter) = match *rest {
+            [] => (None, None),
+            [database] => (Some(database), None),
+            [kind, pattern] => (None, Some((kind, pattern))),
+            [database, kind, pattern] => (Some(database), Some((kind, pattern))),
+            _ => return None,
+        };
         let request = || {
             Ok(Self {
                 from: parse_scan_position(from)?,
                 end_slot: parse_end_slot(end_slot)?,
                 count: parse_count(count)?,
                 nodes: parse_nodes(nodes)?,
-                database: database.first().copied().map(parse_database).transpose()?,
+                database: database.map(parse_database).transpose()?,
+                filter: match filter {
+                    Some((kind, pattern)) => ScanFilter::new(pattern, parse_kind(kind)?).map(Arc::new),
+                    None => None,
+                },
             })
         };
         Some(request())
@@ -90,7 +116,7 @@ impl PeerScanRequest {
 
 impl PeerScanReply {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        reply::array(out, 2 * self.keys.len() + 3);
+        reply::array(out, 2 * self.keys.len() + 3 + usize::from(self.left_out > 0));
         reply::bulk(out, SCAN);
         reply::bulk(out, &self.flush_markers.to_text());
         match self.stop {
@@ -105,13 +131,17 @@ impl PeerScanReply {
                 bulk_version(*version, out);
             }
         }
+        if self.left_out > 0 {
+            bulk_number(self.left_out as u64, out);
+        }
     }
 
     /// Reads the elements after the first one.
     pub(crate) fn parse(parts: &[Bytes]) -> Option<Self> {
         let [flush_markers, stop, keys @ ..] = parts else { return None };
         let stop = if stop == NO_STOP { None } else { Some(parse_scan_position(stop).ok()?) };
-        let (pairs, []) = keys.as_chunks::<2>() else { return None };
+        let (pairs, left_out) = keys.as_chunks::<2>();
+        let left_out = left_out.first().map_or(Ok(0), |text| parse_count(text)).ok()?;
         let key = |[key, details]: &[Bytes; 2]| {
             let (version, word) = details.split_at_checked(VERSION_TEXT_BYTES)?;
             let is_gone = word == GONE;
@@ -119,7 +149,7 @@ impl PeerScanReply {
             Some(ScannedKey { key: key.clone(), version, is_gone })
         };
         let keys = pairs.iter().map(key).collect::<Option<_>>()?;
-        Some(Self { flush_markers: MarkerSet::parse(flush_markers)?, stop, keys })
+        Some(Self { flush_markers: MarkerSet::parse(flush_markers)?, stop, keys, left_out })
     }
 }
 
@@ -176,6 +206,13 @@ fn parse_end_slot(text: &[u8]) -> Result<u16, ParseError> {
     number.filter(|&number| number <= SLOT_COUNT).ok_or_else(|| wrong_argument("number of a slot", text))
 }
 
+fn parse_kind(text: &[u8]) -> Result<Option<Kind>, ParseError> {
+    match str::from_utf8(text) {
+        Ok(ANY_KIND) => Ok(None),
+        name => name.ok().and_then(Kind::named).map(Some).ok_or_else(|| wrong_argument("type", text)),
+    }
+}
+
 fn parse_count(text: &[u8]) -> Result<usize, ParseError> {
     let number = parse_number(text).and_then(|number| usize::try_from(number).ok());
     number.ok_or_else(|| wrong_argument("number of keys", text))
@@ -200,8 +237,11 @@ mod tests {
             count in any::<usize>(),
             nodes in prop::collection::vec(any::<u16>().prop_map(NodeNumber), 0..5),
             database in (0..2 * Database::COUNT).prop_map(Database::new),
+            pattern in "[a*]{0,2}",
+            kind in prop::option::of(prop::sample::select(Kind::ALL)),
         ) -> PeerScanRequest {
-            PeerScanRequest { from, end_slot, count, nodes, database }
+            let filter = ScanFilter::new(pattern.as_bytes(), kind).map(Arc::new);
+            PeerScanRequest { from, end_slot, count, nodes, database, filter }
         }
     }
 
@@ -210,9 +250,11 @@ mod tests {
             flush_marker in versions(),
             stop in prop::option::of(positions()),
             keys in prop::collection::vec((any::<Vec<u8>>(), versions(), any::<bool>()), 0..9),
+            left_out in 0..3_usize,
         ) -> PeerScanReply {
             let key = |(key, version, is_gone)| ScannedKey { key: Bytes::from(key), version, is_gone };
-            PeerScanReply { flush_markers: flush_marker.into(), stop, keys: keys.into_iter().map(key).collect() }
+            let keys = keys.into_iter().map(key).collect();
+            PeerScanReply { flush_markers: flush_marker.into(), stop, keys, left_out }
         }
     }
 
@@ -251,7 +293,8 @@ mod tests {
         for (line, text) in [
             ("RSCAN 0 16384 10", "wrong arguments for 'RSCAN'"),
             ("RSCAN 0 16384 10 0 256", "'256' is not a database"),
-            ("RSCAN 0 16384 10 0 5 5", "wrong arguments for 'RSCAN'"),
+            ("RSCAN 0 16384 10 0 5 *", "'5' is not a type"),
+            ("RSCAN 0 16384 10 0 5 set * 5", "wrong arguments for 'RSCAN'"),
             ("RSCAN 9223372036854775808 16384 10 0", "'9223372036854775808' is not a place of a key"),
             ("RSCAN 0 16385 10 0", "'16385' is not a number of a slot"),
             ("RSCAN 0 1 ten 0", "'ten' is not a number of keys"),

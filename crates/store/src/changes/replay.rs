@@ -69,7 +69,7 @@ impl<'a> Replay<'a> {
             Entry::Discarded { slot, up_to } => drop(store.discard(slot, up_to, now)),
             Entry::Collected { slot, up_to } => {
                 self.newest = self.newest.max(up_to);
-                store.slots[slot.as_usize()].lock().raise_gc_version(up_to);
+                store.lock_to_change(slot).raise_gc_version(up_to);
             }
             Entry::Position { .. } | Entry::End { .. } => {}
         }

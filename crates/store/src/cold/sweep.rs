@@ -125,7 +125,7 @@ impl Sweep {
     }
 
     fn visit_page(&mut self, store: &LocalKvStore, slot: Slot, step: &mut Step) {
-        let table = &mut *store.slots[slot.as_usize()].lock();
+        let table = &mut *store.lock_to_change(slot);
         let mut to_unload = Vec::new();
         let mut next = None;
         // Most records are stubs, and each look at one waits for the memory.
@@ -273,7 +273,7 @@ fn move_values(store: &LocalKvStore, spill: &Arc<ColdFile>, records: Vec<(Slot, 
 
 /// Puts another form of `record` in its place, if it is still the newest of its key. This is no change, so no observer is told.
 fn exchange(store: &LocalKvStore, slot: Slot, record: &StoredRecord, make: impl FnOnce() -> StoredRecord) {
-    let SlotTable { records, extras, .. } = &mut *store.slots[slot.as_usize()].lock();
+    let SlotTable { records, extras, .. } = &mut *store.lock_to_change(slot);
     let Some(newest) = records.find_mut(store.hashed(record.key())) else { return };
     if newest.address() == record.address() || is_on(Mutation::MoveOverwritesNewer) {
         let replacement = make();

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use parking_lot::MutexGuard;
 use ringkv_base::database::Database;
 use ringkv_base::ring::Slot;
 use ringkv_base::util::vec_map::VecMap;
 
+use super::totals::Sums;
 use crate::LocalKvStore;
 
 /// What a store holds, summed over its slots; slots change while others are counted.
@@ -34,6 +36,14 @@ pub struct StoreCounts {
     pub committed_early: u64,
 }
 
+impl StoreCounts {
+    /// The keys of a database that have a value.
+    #[must_use]
+    pub fn live_keys_in(&self, database: Database) -> usize {
+        self.live_keys_by_database.get(&database).copied().unwrap_or(0)
+    }
+}
+
 impl LocalKvStore {
     /// How many keys of a slot have a value; an expired one counts until the sweep finds it.
     #[must_use]
@@ -53,33 +63,34 @@ impl LocalKvStore {
         self.uncommitted_bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts everything. Locks each slot for a moment: for INFO and tests, not for each request.
+    /// Counts everything. It briefly locks the slots that have changed since the last count.
     #[must_use]
     pub fn counts(&self) -> StoreCounts {
-        let mut counts = StoreCounts {
+        StoreCounts {
             uncommitted_bytes: self.uncommitted_bytes(),
             committed_early: self.committed_early.load(Ordering::Relaxed),
-            ..StoreCounts::default()
-        };
-        for slot in self.slots.iter() {
-            let table = slot.lock();
-            if table.records.len() == 0 && table.pending.is_empty() {
-                continue;
-            }
-            counts.keys += table.records.len();
-            counts.tombstones += table.records.len() - table.stats.live as usize;
-            counts.live_keys += table.stats.live as usize;
-            counts.expiring_hashes += table.extras.expiring_hashes() as usize;
-            for (&database, &keys) in table.extras.databases() {
-                *counts.live_keys_by_database.get_or_insert_default(database) += keys as usize;
-            }
-            counts.records += table.records.len() + table.pending.undo_records();
-            counts.uncommitted_records += table.pending.uncommitted_records();
-            counts.abort_markers += table.pending.abort_markers();
+            ..self.sums().counts()
         }
-        let in_others: usize = counts.live_keys_by_database.values().sum();
-        counts.live_keys_by_database.insert(Database::DEFAULT, counts.live_keys - in_others);
-        counts.live_keys_by_database.retain(|_, keys| *keys > 0);
-        counts
+    }
+
+    /// A slot that is chosen by a random number, in proportion to its live keys. `None` if there are none.
+    #[must_use]
+    pub fn draw_slot(&self, draw: u64) -> Option<Slot> {
+        self.sums().draw_slot(draw)
+    }
+
+    /// A digest that changes with each value of the store.
+    #[must_use]
+    pub fn content_digest(&self) -> u64 {
+        self.sums().digest()
+    }
+
+    /// False if no record has an expiry.
+    pub(crate) fn may_have_expiries(&self) -> bool {
+        self.sums().may_have_expiries()
+    }
+
+    pub(super) fn sums(&self) -> MutexGuard<'_, Sums> {
+        self.totals.sums(&self.slots[..])
     }
 }

@@ -7,7 +7,7 @@ use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
-use ringkv_base::ring::Slot;
+use ringkv_base::ring::{SLOT_COUNT, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::{Base, Hlc, Version};
 
@@ -82,6 +82,18 @@ impl LocalKvStore {
     pub fn digests(&self, slots: &[Slot], now: UnixMs) -> impl Iterator<Item = SlotDigest> {
         let mut budget = slots.len() * EXPIRY_RECORDS_PER_DIGEST;
         slots.iter().map(move |&slot| self.digest_within(&mut budget, slot, now))
+    }
+
+    /// The sum of the digests of all slots at `now`. It visits only the slots that have changed, have pending writes, or
+    /// may have expired records.
+    pub fn total_digest(&self, now: UnixMs) -> SlotDigest {
+        let mut budget = usize::from(SLOT_COUNT) * EXPIRY_RECORDS_PER_DIGEST;
+        let mut is_busy = false;
+        for slot in self.dirty.iter().chain(self.expiry_index.due_slots(now)) {
+            is_busy |= self.digest_within(&mut budget, slot, now).is_busy;
+        }
+        let sums = self.sums();
+        SlotDigest { sum: sums.digest(), is_busy: is_busy || sums.has_pending_writes() }
     }
 
     /// The digest of a single slot at `now`.

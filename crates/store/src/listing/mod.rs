@@ -5,3 +5,4 @@ pub(super) mod digest;
 pub(super) mod keys_digest;
 mod random_key;
 pub(super) mod scan;
+pub(super) mod totals;

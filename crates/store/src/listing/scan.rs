@@ -5,8 +5,9 @@
 //! time. A record that stays is found whatever comes, goes or moves meanwhile.
 
 use bytes::Bytes;
-use ringkv_base::database::Database;
+use ringkv_base::database::{Database, name_of};
 use ringkv_base::ring::{ScanPosition, Slot};
+use ringkv_base::scan_filter::ScanFilter;
 use ringkv_base::time::UnixMs;
 use ringkv_base::version::Version;
 
@@ -45,6 +46,8 @@ pub struct ScanPage {
     pub end: u64,
     /// How many records were looked at.
     pub scanned: usize,
+    /// How many live keys the filter has left out.
+    pub left_out: usize,
 }
 
 impl LocalKvStore {
@@ -60,12 +63,21 @@ impl LocalKvStore {
     }
 
     /// At least `count` keys of `slot` from the hash `from` on, if it has that many and they fit into a page. All returned keys
-    /// count as read. With a `database`, the keys of the others are left out.
+    /// count as read. With a `database`, the keys of the others are left out. So are those that the `filter` rules out,
+    /// but these are a part of the `count`.
     #[must_use]
-    pub fn scan(&self, slot: Slot, database: Option<Database>, from: u64, count: usize, now: UnixMs) -> ScanPage {
+    pub fn scan(
+        &self,
+        slot: Slot,
+        database: Option<Database>,
+        filter: Option<&ScanFilter>,
+        from: u64,
+        count: usize,
+        now: UnixMs,
+    ) -> ScanPage {
         let records = self.record_count(slot);
         if records == 0 || database.is_some_and(|database| !self.may_have_records(slot, database)) {
-            return ScanPage { keys: Vec::new(), end: ScanPosition::HASHES, scanned: 0 };
+            return ScanPage { keys: Vec::new(), end: ScanPosition::HASHES, scanned: 0, left_out: 0 };
         }
         let keys_min = (records / SMALLEST_PAGE_DIVISOR).clamp(1, EVEN_PAGE_RECORDS);
         let mut page = PageFilter::new(from, count.max(keys_min));
@@ -74,17 +86,37 @@ impl LocalKvStore {
             let table = self.slots[slot.as_usize()].lock();
             let (records, range) = table.records.table_at(position_of_hash(page.from));
             for record in records.iter() {
-                if database.is_none_or(|database| Database::of(record.key()) == database) && page.offer(record, now) {
+                if database.is_some_and(|database| Database::of(record.key()) != database) {
+                    continue;
+                }
+                if filter.is_some_and(|filter| rules_out(filter, record, now)) {
+                    page.left_out += usize::from(record.is_live(now));
+                } else if page.offer(record, now) {
                     record.mark_observed();
                 }
             }
             scanned += records.len();
             page.from = range.end * HASHES_PER_POSITION;
         }
-        let reached = page.from;
+        let (reached, left_out) = (page.from, page.left_out);
         let (keys, end) = page.finish();
-        ScanPage { keys, end: end.min(reached), scanned }
+        ScanPage { keys, end: end.min(reached), scanned, left_out }
     }
+}
+
+/// Whether a scan with this filter has no use for a record. It needs each tombstone whose name matches, since another
+/// replica may list an older value of that key.
+fn rules_out(filter: &ScanFilter, record: &StoredRecord, now: UnixMs) -> bool {
+    if !filter.may_match(name_of(record.key())) {
+        return true;
+    }
+    let Some(wanted) = filter.kind() else { return false };
+    if !record.is_live(now) {
+        return false;
+    }
+    // A revert could bring back a value of the wanted kind, which the scan would have missed.
+    record.mark_observed();
+    record.info().is_some_and(|info| info.kind != wanted)
 }
 
 /// Collects the first keys from a position on.
@@ -96,6 +128,8 @@ struct PageFilter {
     keys_max: usize,
     keys: Vec<ScanEntry>,
     key_bytes: usize,
+    /// How many live keys were passed over, which take room as the others do.
+    left_out: usize,
     /// The numbers of keys, and of bytes of keys, at which the last ones in order are dropped.
     cut_at: (usize, usize),
 }
@@ -103,12 +137,12 @@ struct PageFilter {
 impl PageFilter {
     fn new(from: u64, keys_max: usize) -> Self {
         let cut_at = (keys_max.saturating_mul(2), 2 * KEY_BYTES_MAX);
-        Self { from, end: ScanPosition::HASHES, keys_max, keys: Vec::new(), key_bytes: 0, cut_at }
+        Self { from, end: ScanPosition::HASHES, keys_max, keys: Vec::new(), key_bytes: 0, left_out: 0, cut_at }
     }
 
     /// Whether keys of the next table may belong to the page.
     fn has_room(&self) -> bool {
-        self.from < self.end && self.keys.len() < self.keys_max && self.key_bytes < KEY_BYTES_MAX
+        self.from < self.end && self.keys.len() + self.left_out < self.keys_max && self.key_bytes < KEY_BYTES_MAX
     }
 
     /// Adds a record if its key may be one of the first; true if so.
@@ -161,6 +195,7 @@ mod tests {
     use proptest::prelude::*;
     use ringkv_base::record::Record;
     use ringkv_base::ring::NodeNumber;
+    use ringkv_base::value::Kind;
     use ringkv_base::version::{Hlc, Incarnation};
 
     use super::*;
@@ -185,7 +220,7 @@ mod tests {
     fn pages(store: &LocalKvStore, count: usize, mut between: impl FnMut()) -> Vec<Vec<ScanEntry>> {
         let (mut pages, mut from) = (Vec::new(), 0);
         while from < ScanPosition::HASHES {
-            let page = store.scan(slot(), None, from, count, NOW);
+            let page = store.scan(slot(), None, None, from, count, NOW);
             assert!(page.end > from);
             assert!(page.scanned <= page.keys.len() + 1_000, "{}", page.scanned);
             from = page.end;
@@ -253,7 +288,46 @@ mod tests {
     fn what_was_scanned_counts_as_read() {
         let store = single_node_store(true);
         write(&store, 1, 5, Some(b"v"));
-        assert_eq!(store.scan(slot(), None, 0, 10, NOW).keys.len(), 1);
+        assert_eq!(store.scan(slot(), None, None, 0, 10, NOW).keys.len(), 1);
+        let version = Version::new(Hlc(5), NodeNumber(0), Incarnation::new(1));
+        assert_eq!(store.revert(slot(), &key(1), version, NOW), crate::RevertResult::Refused);
+    }
+
+    #[test]
+    fn a_filter_leaves_out_other_names_and_kinds_but_no_tombstone_of_a_wanted_name() {
+        let store = single_node_store(true);
+        (0..30).for_each(|number| write(&store, number, 1, (number % 10 > 0).then_some(b"v".as_slice())));
+        for (kind, keys, left_out) in [(None, 11, 17), (Some(Kind::String), 11, 17), (Some(Kind::Set), 1, 27)] {
+            let filter = ScanFilter::new(b"{tag}1*", kind);
+            let page = store.scan(slot(), None, filter.as_ref(), 0, 100, NOW);
+            assert_eq!((page.keys.len(), page.left_out, page.end), (keys, left_out, ScanPosition::HASHES), "{kind:?}");
+            assert!(page.keys.iter().any(|found| found.key == key(10) && found.is_gone));
+        }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "takes minutes there")]
+    fn filtered_pages_of_a_large_slot_are_short_and_have_each_wanted_key_once() {
+        let store = single_node_store(true);
+        (0..20_000).for_each(|number| write(&store, number, 1, Some(b"v")));
+        let filter = ScanFilter::new(b"*7", None);
+        let (mut found, mut from) = (Vec::new(), 0);
+        while from < ScanPosition::HASHES {
+            let page = store.scan(slot(), None, filter.as_ref(), from, 10, NOW);
+            assert!(page.end > from && page.scanned <= 1_000, "{}", page.scanned);
+            from = page.end;
+            found.extend(page.keys);
+        }
+        assert!(found.is_sorted_by(|one, next| one < next));
+        assert_eq!(found.len(), 2_000);
+    }
+
+    #[test]
+    fn a_value_that_hides_its_key_from_a_scan_counts_as_read() {
+        let store = single_node_store(true);
+        write(&store, 1, 5, Some(b"v"));
+        let filter = ScanFilter::new(b"*", Some(Kind::Set));
+        assert_eq!(store.scan(slot(), None, filter.as_ref(), 0, 10, NOW).keys, []);
         let version = Version::new(Hlc(5), NodeNumber(0), Incarnation::new(1));
         assert_eq!(store.revert(slot(), &key(1), version, NOW), crate::RevertResult::Refused);
     }

@@ -29,7 +29,8 @@ impl LocalKvStore {
     /// Whether a slot has had no record since the start or since a flush emptied it, and has no pending writes. It takes no
     /// lock, so it may miss a write that is under way.
     #[inline]
-    pub(crate) fn is_unused(&self, slot: Slot) -> bool {
+    #[must_use]
+    pub fn is_unused(&self, slot: Slot) -> bool {
         self.max_hlcs.of(slot).is_reset() && !self.dirty.contains(slot)
     }
 

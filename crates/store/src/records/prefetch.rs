@@ -5,7 +5,6 @@
 //! batch waits three times and not three times per key. What a watermark purges in many slots is prefetched in the same
 //! way.
 
-use parking_lot::MutexGuard;
 use ringkv_base::ring::Slot;
 use ringkv_base::util::prefetch::prefetch;
 use smallvec::SmallVec;
@@ -13,9 +12,9 @@ use smallvec::SmallVec;
 use super::record::StoredRecord;
 use super::segments::position_of;
 use super::slot_records::SlotRecords;
-use super::slot_table::SlotTable;
 use super::table::TableItem;
 use crate::LocalKvStore;
+use crate::slot_cell::LockedTable;
 
 /// How many keys are prefetched at a time: their lines have to stay in the first-level cache until they are used.
 pub const PREFETCH_KEYS_MAX: usize = 32;
@@ -118,7 +117,7 @@ impl LocalKvStore {
     /// Locks a slot, and prefetches what a request needs of it beside its records.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
-    fn lock_and_prefetch(&self, slot: Slot) -> MutexGuard<'_, SlotTable> {
+    fn lock_and_prefetch(&self, slot: Slot) -> LockedTable<'_> {
         let table = self.slots[slot.as_usize()].lock();
         table.extras.prefetch();
         prefetch(std::ptr::from_ref(self.max_hlcs.of(slot)).cast());

@@ -162,8 +162,8 @@ impl EvictionCursor {
 impl LocalKvStore {
     /// Counts the memory of keys from now on. The first call looks at every record.
     pub fn count_memory(&self) {
-        for cell in self.slots.iter() {
-            let table = &mut *cell.lock();
+        for slot in Slot::all() {
+            let table = &mut *self.lock_to_change(slot);
             if table.extras.usage().is_none() {
                 let (total, tombstones_total) =
                     (Arc::clone(&self.key_memory), Arc::clone(&self.commit_rules.tombstone_bytes));
@@ -188,8 +188,8 @@ impl LocalKvStore {
 
     /// Begins or ends counting how often keys are read. A change looks at every record.
     pub fn count_reads(&self, counts: bool) {
-        for (cell, seed) in self.slots.iter().zip(0..) {
-            let mut table = cell.lock();
+        for (slot, seed) in Slot::all().zip(0..) {
+            let mut table = self.lock_to_change(slot);
             if table.extras.frequencies().is_some() != counts {
                 table.records.iter().for_each(StoredRecord::forget_read);
                 table.extras.set_frequencies(counts.then(|| FrequencySketch::new(seed)));
@@ -207,8 +207,8 @@ impl LocalKvStore {
 
     /// Notes when each key is read, from `now` on. This has to come before the first read.
     pub fn track_idle_times(&self, now: UnixMs) {
-        for cell in self.slots.iter() {
-            cell.lock().extras.set_last_reads(LastReads::new(now));
+        for slot in Slot::all() {
+            self.lock_to_change(slot).extras.set_last_reads(LastReads::new(now));
         }
     }
 
@@ -268,7 +268,7 @@ impl LocalKvStore {
     /// What the keys of a slot take, as if no index held any. A node that has never had a limit estimates it from a few of them.
     pub fn slot_footprint(&self, slot: Slot) -> Footprint {
         const SAMPLES: usize = 8;
-        let table = &mut *self.slots[slot.as_usize()].lock();
+        let table = &mut *self.lock_to_change(slot);
         if let Some(usage) = table.extras.usage() {
             return Footprint { memory: usage.bytes, movable: usage.movable_bytes, cold: usage.cold_bytes };
         }

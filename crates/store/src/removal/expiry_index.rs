@@ -55,6 +55,12 @@ impl ExpiryIndex {
         self.expired.load(Ordering::Relaxed) < self.expired_at_last_step.load(Ordering::Relaxed) + FREED_BY_REQUESTS_MAX
     }
 
+    /// The slots of the groups in which a record may have expired.
+    pub(crate) fn due_slots(&self, now: UnixMs) -> impl Iterator<Item = Slot> {
+        let firsts = (0..SLOT_COUNT).step_by(GROUP_SLOTS.into()).filter_map(Slot::new);
+        firsts.filter(move |&first| self.may_have_expired(group_of(first), now)).flat_map(rest_of_group)
+    }
+
     #[inline]
     fn lower(&self, group: usize, to: u32) {
         if to < self.earliest_expiries[group].load(Ordering::Relaxed) {
@@ -132,9 +138,10 @@ impl LocalKvStore {
                 return Some(ExpiryCursor { slot, pass: begun });
             }
             // Its thread serves clients, and must not wait for each slot of a command with very many keys.
-            let Some(mut table) = self.slots[slot.as_usize()].0.try_lock() else {
+            let Some(table) = self.slots[slot.as_usize()].try_lock() else {
                 return Some(ExpiryCursor { slot, pass: begun });
             };
+            let mut table = table.into_mutable(slot, &self.totals);
             let pass = self.expire(&mut table, begun.unwrap_or(ExpiryPass::new(now)), budget, &self.context(slot, now));
             if pass.is_some() {
                 return Some(ExpiryCursor { slot, pass });
@@ -192,6 +199,6 @@ impl LocalKvStore {
     /// For an assertion, which passes over a slot that is locked.
     fn may_have_expired(&self, slot: Slot, now: UnixMs) -> bool {
         !self.is_unused(slot)
-            && self.slots[slot.as_usize()].0.try_lock().is_some_and(|table| table.stats.may_have_expired(now))
+            && self.slots[slot.as_usize()].try_lock().is_some_and(|table| table.stats.may_have_expired(now))
     }
 }

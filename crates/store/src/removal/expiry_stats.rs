@@ -37,9 +37,12 @@ struct Sample {
 }
 
 impl LocalKvStore {
-    /// How many live keys of a database expire. Locks each slot for a moment: for INFO, not for each request.
+    /// How many live keys of a database expire. If any key does, it locks each slot for a moment.
     #[must_use]
     pub fn expiry_stats(&self, database: Database, now: UnixMs) -> ExpiryStats {
+        if !self.may_have_expiries() {
+            return ExpiryStats::default();
+        }
         let (mut slots, mut records, mut live) = (Vec::new(), 0, 0);
         for slot in Slot::all() {
             let table = self.slots[slot.as_usize()].lock();

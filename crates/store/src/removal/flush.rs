@@ -151,7 +151,7 @@ impl LocalKvStore {
     /// Applies the horizon of an eviction, which is a committed marker, to the next page of a slot.
     pub fn evict_page(&self, slot: Slot, horizon: Version, now: UnixMs) -> EvictedPage {
         let mut dropped = DroppedRecords::default();
-        let mut table = self.slots[slot.as_usize()].lock();
+        let mut table = self.lock_to_change(slot);
         let live_before = table.stats.live;
         let pending_before = table.pending.bytes();
         let visited = table.evict_page(horizon, &self.hash_state, &mut dropped);
@@ -182,7 +182,7 @@ impl LocalKvStore {
         let keeps_locks = !self.commit_rules.replicated.load(Ordering::Relaxed);
         let mut kept_locks = Vec::new();
         for slot in Slot::all() {
-            let mut table = self.slots[slot.as_usize()].lock();
+            let mut table = self.lock_to_change(slot);
             // An eviction ends here, and must not apply the next horizon to all slots in one step.
             if table.has_applied(marker) {
                 continue;

@@ -140,7 +140,7 @@ impl LocalKvStore {
 
     /// Lets a slot refuse late messages as if it had dropped a tombstone of this version.
     pub fn note_dropped_tombstones(&self, slot: Slot, up_to: Version) {
-        self.slots[slot.as_usize()].lock().raise_gc_version(up_to);
+        self.lock_to_change(slot).raise_gc_version(up_to);
     }
 
     /// Whether a key has no record, and refuses late messages up to `version` all the same.

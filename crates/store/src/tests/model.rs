@@ -288,7 +288,19 @@ impl StoreModel {
 
     /// The slot's statistics are those that a full count finds.
     fn assert_stats(&self, step: Step) {
+        let (counts, digest) = (self.bench.store.counts(), self.bench.store.content_digest());
         let table = self.bench.store.slots[self.bench.slot.as_usize()].lock();
+        assert_eq!(
+            [counts.keys, counts.live_keys, counts.uncommitted_records, counts.abort_markers],
+            [
+                table.records.len(),
+                table.stats.live as usize,
+                table.pending.uncommitted_records(),
+                table.pending.abort_markers()
+            ],
+            "after {step:?}"
+        );
+        assert_eq!(digest, table.digest(self.bench.slot), "after {step:?}");
         let with_value = || table.records.iter().filter(|record| !record.is_tombstone());
         let sum = with_value().fold(0_u64, |sum, record| sum.wrapping_add(record.version().hash64()));
         assert_eq!((table.stats.live as usize, table.stats.digest), (with_value().count(), sum), "after {step:?}");

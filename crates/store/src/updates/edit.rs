@@ -155,7 +155,7 @@ impl LocalKvStore {
     #[inline]
     pub(crate) fn lock_slot(&self, slot: Slot, now: UnixMs) -> LockedSlot<'_> {
         let context = self.context(slot, now);
-        LockedSlot::new(slot, self.slots[slot.as_usize()].lock(), context)
+        LockedSlot::new(slot, self.lock_to_change(slot), context)
     }
 
     /// Unlocks slots and updates the counters of pending memory and expiries.

@@ -88,7 +88,8 @@ impl<Editor: KeyEditor> LockingReader for Reader<'_, '_, Editor> {
             Err(_) if locked.len() == FURTHER_SLOTS_MAX => return Err(NotLocked),
             Err(position) => {
                 let context = store.context(slot, now);
-                let table = store.slots[slot.as_usize()].0.try_lock_for(LOCK_WAIT_MAX).ok_or(NotLocked)?;
+                let table = store.slots[slot.as_usize()].try_lock_for(LOCK_WAIT_MAX).ok_or(NotLocked)?;
+                let table = table.into_mutable(slot, &store.totals);
                 locked.insert(position, LockedSlot::new(slot, table, context));
                 position
             }

@@ -3,7 +3,6 @@
 pub(super) mod abort_markers;
 pub(super) mod commit;
 pub(super) mod copy;
-pub(super) mod dirty;
 pub(super) mod pending;
 mod revert;
 pub(super) mod uncommitted;

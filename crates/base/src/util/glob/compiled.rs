@@ -100,6 +100,12 @@ impl Glob {
             && between.iter().try_fold(&text[first.elements.len()..], |rest, run| self.skip_past(run, rest)).is_some()
     }
 
+    /// False if `text` does not match, unless it could take more than `steps_max` to find that out.
+    #[must_use]
+    pub fn may_match(&self, text: &[u8], steps_max: usize) -> bool {
+        self.steps(text.len()) > steps_max || self.matches(text)
+    }
+
     /// The most steps of about a nanosecond that [`Self::matches`] takes for a text of this length.
     #[must_use]
     pub fn steps(&self, text_len: usize) -> usize {

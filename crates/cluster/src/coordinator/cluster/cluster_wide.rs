@@ -8,7 +8,7 @@ use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{LinkState, PeerMessage, PeerReply, PeerRequest};
 
-use super::complete_copies::complete_nodes;
+use super::complete_copies::{complete_nodes, differing_slots, equals_witnesses};
 use super::listing_attempts::ListingAttempts;
 use super::scan_pages::ScanRange;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
@@ -42,6 +42,25 @@ impl FlushReplies {
 }
 
 impl ConsistentHashingKvStore {
+    /// Whether this node keeps all slots, and its copies have all writes that were acknowledged so far. If the stores are
+    /// not equal as wholes and have few keys, it says no, since a quorum lists these just as fast.
+    ///
+    /// The comparison ends once the nodes with complete copies `are_enough` for the caller, even without this node.
+    pub(in crate::coordinator) async fn has_complete_store(&self, are_enough: impl Fn(&[NodeNumber]) -> bool) -> bool {
+        let replica = &self.replica;
+        if !replica.keeps_all_slots() || !replica.store.overdue_slots(replica.wall.now()).is_empty() {
+            return false;
+        }
+        if replica.is_in_every_write_quorum() || equals_witnesses(self).await {
+            return true;
+        }
+        if replica.store.counts().live_keys <= FEW_KEYS_MAX {
+            return false;
+        }
+        let slots = differing_slots(self).await;
+        complete_nodes(self, &slots, are_enough).await.is_some_and(|nodes| nodes.contains(&replica.number))
+    }
+
     /// Whether this node keeps `slots`, and its copies have all writes that were acknowledged so far. It says no without
     /// asking the other replicas if a quorum lists the keys of these slots just as fast.
     pub async fn has_complete_copies(&self, slots: &[Slot]) -> bool {
@@ -61,6 +80,12 @@ impl ConsistentHashingKvStore {
     /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of some slot can be reached; with R = 1, if none can.
     pub fn count_keys(&self, database: Database) -> BoxedFuture<'_, Result<u64, QuorumError>> {
         Box::pin(async move {
+            // A node that lags does not wait for its repair, since the others can count.
+            if self.has_complete_store(|nodes| !nodes.is_empty()).await
+                && let Ok(keys) = self.count_copies(database, &[self.replica.number]).await
+            {
+                return Ok(keys);
+            }
             let quorum = self.quorum();
             if quorum.stale_limit() == 1
                 && let Ok(keys) = self.count_copies(database, &self.all_nodes()).await
@@ -101,7 +126,7 @@ impl ConsistentHashingKvStore {
         let mut rest = Some(ScanRange::ALL.in_database(database));
         let mut keys = 0;
         let mut pages = 0;
-        let own_keys: usize = Slot::all().map(|slot| self.replica.store.live_keys_in(slot, database)).sum();
+        let own_keys = self.replica.store.counts().live_keys_in(database);
         let pages_max = if own_keys > FEW_KEYS_MAX { 0 } else { FEW_KEYS_PAGES };
         while let Some(range) = rest {
             if pages == pages_max
@@ -109,7 +134,7 @@ impl ConsistentHashingKvStore {
             {
                 return Ok(all_keys);
             }
-            let page = self.scan_page(range, FEW_KEYS_MAX / FEW_KEYS_PAGES).await?;
+            let page = self.scan_page(range, None, FEW_KEYS_MAX / FEW_KEYS_PAGES).await?;
             keys += page.keys.len() as u64;
             pages += 1;
             rest = page.next.map(|next| range.from(next));
@@ -274,6 +299,10 @@ impl ConsistentHashingKvStore {
 
     /// If some slot has no replica among `alive`: the reason for the error.
     pub(super) fn uncovered_reason(&self, alive: &[NodeNumber]) -> Option<String> {
+        let missing = self.replica.topology.numbers().filter(|node| !alive.contains(node)).count();
+        if missing < usize::from(self.quorum().replicas) {
+            return None;
+        }
         Slot::all()
             .find(|&slot| !self.replica.topology.replicas(slot).iter().any(|node| alive.contains(node)))
             .map(|slot| format!("no replica of slot {} can be reached", slot.number()))

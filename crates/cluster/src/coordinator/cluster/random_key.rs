@@ -2,7 +2,8 @@
 //!
 //! With a random position among all keys, those behind a wide gap would be likelier; and with hash tags, some slots
 //! have a million keys and others one. So each node counts the keys of those slots that it counts for DBSIZE. A node is
-//! drawn by these counts, and draws a slot in the same way, and one of its keys. That key is then read as GET reads it.
+//! drawn by these counts, and draws a slot in the same way, and one of its keys. A node that keeps all keys asks no
+//! other one for that. The key is then read as GET reads it.
 //! If it is gone time and again, because there is hardly anything but tombstones, the keys are scanned from some
 //! position on.
 
@@ -30,7 +31,10 @@ impl ConsistentHashingKvStore {
     ) -> Result<Option<Bytes>, QuorumError> {
         let mut attempts = ListingAttempts::new(self);
         for _ in 0..ATTEMPTS_MAX {
-            let nodes = attempts.nodes();
+            let mut nodes = attempts.nodes();
+            if self.replica.keeps_all_slots() && nodes.contains(&self.replica.number) {
+                nodes = vec![self.replica.number];
+            }
             if let Some(reason) = self.uncovered_reason(&nodes) {
                 return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
             }

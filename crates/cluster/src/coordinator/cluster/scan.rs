@@ -5,9 +5,12 @@
 //! each node goes as far as its share of the keys (`replica/requests/scan.rs`), and the replies are merged as far as all nodes
 //! have come (`scan_pages.rs`). A node that does not reply is left out of the next attempt.
 
+use std::sync::Arc;
+
 use ringkv_base::ring::{NodeNumber, ScanPosition, Slot};
+use ringkv_base::scan_filter::ScanFilter;
 use ringkv_base::util::task::BoxedFuture;
-use ringkv_peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest};
+use ringkv_peer::{PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release};
 
 use super::listing_attempts::ListingAttempts;
 use super::scan_pages::{ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered};
@@ -26,11 +29,17 @@ const WALK_KEYS: usize = 4096;
 impl ConsistentHashingKvStore {
     /// About `count` keys of a range, in order: those that existed all the time, and perhaps some that came or went. It
     /// ends where a client's cursor can stand ([`ScanRange::stop_before`]), further than it began: keys of one such
-    /// position are returned together, however many.
+    /// position are returned together, however many. Keys that the `filter` rules out may be left out, and are
+    /// a part of the `count`.
     ///
     /// # Errors
     /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of the first slot can be reached.
-    pub fn scan(&self, mut range: ScanRange, count: usize) -> BoxedFuture<'_, Result<ScannedKeys, QuorumError>> {
+    pub fn scan<'a>(
+        &'a self,
+        mut range: ScanRange,
+        filter: Option<&'a Arc<ScanFilter>>,
+        count: usize,
+    ) -> BoxedFuture<'a, Result<ScannedKeys, QuorumError>> {
         Box::pin(async move {
             let (began_at, mut pages) = (range.from, 0);
             let mut scanned = ScannedKeys { next: Some(range.from), ..ScannedKeys::default() };
@@ -38,23 +47,24 @@ impl ConsistentHashingKvStore {
                 |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
             let mut records_min = 0;
             loop {
-                let missing = count.saturating_sub(scanned.keys.len());
+                let missing = count.saturating_sub(scanned.passed());
                 let records = missing.max(records_min);
-                match self.scan_page(range, records).await.map(ScannedKeys::from) {
+                match self.scan_page(range, filter, records).await.map(ScannedKeys::from) {
                     Ok(page) => {
                         // Pages grow while they have almost only tombstones, so that these add few calls.
-                        let is_sparse = page.keys.len() * 4 < missing;
+                        let is_sparse = page.passed() * 4 < missing;
                         records_min = if is_sparse { records.saturating_mul(2).min(WALK_KEYS) } else { 0 };
                         scanned.keys.extend(page.keys);
                         scanned.gone.extend(page.gone);
+                        scanned.left_out += page.left_out;
                         scanned.next = page.next;
                     }
                     // Return what was found. The next call gets the error.
-                    Err(_) if !scanned.keys.is_empty() && has_moved(scanned.next) => break,
+                    Err(_) if scanned.passed() > 0 && has_moved(scanned.next) => break,
                     Err(error) => return Err(error),
                 }
                 pages += 1;
-                let may_stop = pages >= PAGES_MAX || is_enough(scanned.keys.len(), count);
+                let may_stop = pages >= PAGES_MAX || is_enough(scanned.passed(), count);
                 match scanned.next {
                     Some(next) if !may_stop || !has_moved(scanned.next) => range = range.from(next),
                     Some(_) | None => break,
@@ -71,7 +81,7 @@ impl ConsistentHashingKvStore {
     /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of some slot can be reached.
     pub async fn walk(&self, mut range: ScanRange, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), QuorumError> {
         loop {
-            let page = self.scan_page(range, WALK_KEYS).await?;
+            let page = self.scan_page(range, None, WALK_KEYS).await?;
             if !page.keys.iter().all(|(key, _)| visit(key)) {
                 return Ok(());
             }
@@ -86,7 +96,12 @@ impl ConsistentHashingKvStore {
     ///
     /// # Errors
     /// Too few replicas answer, or this node's operations stay paused for too long.
-    pub fn scan_page(&self, range: ScanRange, count: usize) -> BoxedFuture<'_, Result<ScannedVersions, QuorumError>> {
+    pub(super) fn scan_page<'a>(
+        &'a self,
+        range: ScanRange,
+        filter: Option<&'a Arc<ScanFilter>>,
+        count: usize,
+    ) -> BoxedFuture<'a, Result<ScannedVersions, QuorumError>> {
         Box::pin(async move {
             if range.is_over() {
                 return Ok(ScannedVersions::default());
@@ -94,7 +109,7 @@ impl ConsistentHashingKvStore {
             let mut deadline = Deadline::default();
             let mut asked = 0;
             loop {
-                if let Some(page) = self.try_scan_page(range, count).await? {
+                if let Some(page) = self.try_scan_page(range, filter, count).await? {
                     return Ok(page);
                 }
                 if self.blocked_by_dead_nodes().is_some() || deadline.has_passed(self, []) {
@@ -107,7 +122,12 @@ impl ConsistentHashingKvStore {
     }
 
     /// As [`Self::scan_page`]. `None` if a transaction has to be settled first, since the page may lack its writes.
-    async fn try_scan_page(&self, range: ScanRange, count: usize) -> Result<Option<ScannedVersions>, QuorumError> {
+    async fn try_scan_page(
+        &self,
+        range: ScanRange,
+        filter: Option<&Arc<ScanFilter>>,
+        count: usize,
+    ) -> Result<Option<ScannedVersions>, QuorumError> {
         let mut attempts = ListingAttempts::new(self);
         let mut reason = None;
         let _permit = self.permit().await?;
@@ -115,7 +135,8 @@ impl ConsistentHashingKvStore {
             self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
             let ScanRange { from, until, database } = range;
             let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
-            let request = PeerScanRequest { from, end_slot: until, count, nodes: nodes.clone(), database };
+            let filter = if self.replica.all_have(Release::V0_7) { filter.cloned() } else { None };
+            let request = PeerScanRequest { from, end_slot: until, count, nodes: nodes.clone(), database, filter };
             match self.collect(&nodes, &request, patience).await {
                 Ok(parts) => return Ok(Some(self.merge_parts(parts, range, &nodes))),
                 Err((_, Some(PeerReply::Unstable(_)))) => return Ok(None),
@@ -157,13 +178,14 @@ impl ConsistentHashingKvStore {
             false => uncovered(slots, |slot| ring.preference_list(slot).as_slice(), nodes, self.quorum()),
         };
         let has_events = self.replica.store.observers().keeps_removals();
+        let left_out = parts.iter().map(|part| part.left_out).sum::<usize>() / usize::from(self.quorum().stale_limit());
         let mut gone = Vec::new();
         let merged = merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)), |key| {
             if has_events {
                 gone.push(key.clone());
             }
         });
-        ScannedVersions { gone, ..merged }
+        ScannedVersions { gone, left_out, ..merged }
     }
 
     /// Requests a whole page from each node. If one fails, returns it and its reply.

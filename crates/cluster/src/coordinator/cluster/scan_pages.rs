@@ -23,6 +23,8 @@ pub struct ScannedKeys {
     pub next: Option<ScanPosition>,
     /// The expired or deleted keys that were passed over. They are collected only while expiries have events.
     pub gone: Vec<Bytes>,
+    /// About how many keys the replicas have left out because of a filter.
+    pub left_out: usize,
 }
 
 /// The same, each key with its newest version.
@@ -31,11 +33,12 @@ pub struct ScannedVersions {
     pub keys: Vec<(Bytes, Version)>,
     pub next: Option<ScanPosition>,
     pub gone: Vec<Bytes>,
+    pub left_out: usize,
 }
 
 impl From<ScannedVersions> for ScannedKeys {
-    fn from(ScannedVersions { keys, next, gone }: ScannedVersions) -> Self {
-        Self { keys: keys.into_iter().map(|(key, _)| key).collect(), next, gone }
+    fn from(ScannedVersions { keys, next, gone, left_out }: ScannedVersions) -> Self {
+        Self { keys: keys.into_iter().map(|(key, _)| key).collect(), next, gone, left_out }
     }
 }
 
@@ -89,6 +92,12 @@ impl ScanRange {
 }
 
 impl ScannedKeys {
+    /// About how many keys the scan has passed, wanted or not.
+    #[must_use]
+    pub fn passed(&self) -> usize {
+        self.keys.len() + self.left_out
+    }
+
     /// Leaves the keys after the last position where a call can stop to the next call.
     pub(super) fn truncate_to_cursor(&mut self) {
         let Some(next) = self.next.map(ScanRange::stop_before) else { return };
@@ -118,7 +127,7 @@ pub(super) fn merge(
     records.iter().filter(|(_, told)| told.is_gone).map(|(_, told)| &told.key).for_each(pass_over);
     let exists = |record: &ScannedKey| !record.is_gone && record.version > flush_markers.of_key(&record.key);
     let keys = records.into_iter().filter(|(_, told)| exists(told)).map(|(_, told)| (told.key, told.version)).collect();
-    ScannedVersions { keys, next, gone: Vec::new() }
+    ScannedVersions { keys, next, ..ScannedVersions::default() }
 }
 
 /// How many keys to request from each of `nodes` nodes, so that they return about `count` different ones together. Each
@@ -165,6 +174,7 @@ mod tests {
             flush_markers: MarkerSet::default(),
             stop,
             keys: keys.iter().copied().map(scanned_key).collect(),
+            left_out: 0,
         }
     }
 
@@ -217,7 +227,7 @@ mod tests {
         keys.sort_by_key(|key| ScanPosition::of_key(key));
         let place = ScanPosition::of_key(&keys[50]);
         let behind = ScanPosition::new(place.slot(), place.hash() + 1);
-        let mut scanned = ScannedKeys { keys: keys[..=50].to_vec(), next: Some(behind), gone: Vec::new() };
+        let mut scanned = ScannedKeys { keys: keys[..=50].to_vec(), next: Some(behind), ..ScannedKeys::default() };
         scanned.truncate_to_cursor();
         assert_eq!(scanned.keys, keys[..50], "the last shares the place of what comes next");
         assert_eq!(scanned.next, Some(ScanRange::stop_before(place)));

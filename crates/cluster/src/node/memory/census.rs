@@ -31,6 +31,8 @@ pub(super) struct Census {
     next_slot: Slot,
     /// If that slot is measured in part: its next page, and its size before that page.
     begun: Option<(u32, SlotSize)>,
+    /// The digest of the store when all slots were last measured in one step, during which it did not change.
+    measured_digest: Option<u64>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -55,7 +57,8 @@ impl SlotSize {
 
 impl Census {
     pub(super) fn new() -> Self {
-        Self { slots: vec![SlotSize::default(); SLOT_COUNT.into()], bytes: 0, next_slot: Slot::FIRST, begun: None }
+        let slots = vec![SlotSize::default(); SLOT_COUNT.into()];
+        Self { slots, bytes: 0, next_slot: Slot::FIRST, begun: None, measured_digest: None }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -64,7 +67,14 @@ impl Census {
 
     /// Brings all slots up to date: exactly if few keys have changed, and otherwise by their numbers of keys.
     pub(super) fn update(&mut self, store: &LocalKvStore) {
-        let Some(typical_bytes) = self.measure(store, Effort::ON_REQUEST) else { return };
+        let digest = store.content_digest();
+        if self.measured_digest == Some(digest) {
+            return;
+        }
+        let Some(typical_bytes) = self.measure(store, Effort::ON_REQUEST) else {
+            self.measured_digest = (store.content_digest() == digest).then_some(digest);
+            return;
+        };
         for slot in Slot::all() {
             let (keys, _) = store.keys_and_digest(slot);
             self.set(slot, self.slots[slot.as_usize()].with_keys(keys, typical_bytes));
@@ -108,5 +118,9 @@ impl Census {
     fn set(&mut self, slot: Slot, size: SlotSize) {
         let before = std::mem::replace(&mut self.slots[slot.as_usize()], size);
         self.bytes = self.bytes - before.bytes + size.bytes;
+        // The store may return to the state that has that digest, as when a key is set and deleted.
+        if size.bytes != before.bytes {
+            self.measured_digest = None;
+        }
     }
 }

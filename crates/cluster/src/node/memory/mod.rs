@@ -273,7 +273,7 @@ impl Memory {
         self.cooling_is_due.notify_one();
     }
 
-    /// The memory in use. Without a limit, it visits every slot.
+    /// The memory in use. Without a limit, it visits every slot if any has changed.
     pub fn usage(&self) -> Usage {
         self.usage_after(|census| census.get_or_insert_with(Census::new).update(&self.replica.store))
     }

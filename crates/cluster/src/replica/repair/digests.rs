@@ -1,6 +1,6 @@
 //! The digests of slots, by which two nodes compare what they share.
 
-use ringkv_base::ring::{NodeNumber, Slot};
+use ringkv_base::ring::{NodeNumber, SLOT_COUNT, Slot};
 use ringkv_base::time::UnixMs;
 use ringkv_peer::{Digest, DigestScope, DigestState, KeyStates, PeerReply, SlotAnswer, SlotQuestion};
 use ringkv_store::SlotDigest;
@@ -22,6 +22,11 @@ impl Replica {
         let terms = |slots| self.digests_of(slots, now);
         let sum_of = |slots| terms(slots).fold(Digest::default(), Digest::plus);
         match scope {
+            DigestScope::All
+                if self.shared_with(peer).len() == usize::from(SLOT_COUNT) && self.syncing.count() == 0 =>
+            {
+                vec![to_peer_digest(self.store.total_digest(now))]
+            }
             DigestScope::All => vec![sum_of(self.shared_with(peer))],
             DigestScope::Groups => {
                 (0..DigestScope::GROUPS).map(|group| sum_of(self.shared_group(peer, group))).collect()
@@ -60,9 +65,11 @@ impl Replica {
     fn digests_of(&self, slots: &[Slot], now: UnixMs) -> impl Iterator<Item = Digest> {
         // A slot is checked before its digest is read, since it may get its last record in between.
         let are_syncing = slots.iter().map(|&slot| self.syncing.contains(slot));
-        are_syncing.zip(self.store.digests(slots, now)).map(|(is_syncing, SlotDigest { sum, is_busy })| {
-            let state = if is_busy { DigestState::Unstable } else { DigestState::Stable };
-            if is_syncing { Digest::SYNCING } else { Digest { sum, state } }
-        })
+        let digests = are_syncing.zip(self.store.digests(slots, now));
+        digests.map(|(is_syncing, digest)| if is_syncing { Digest::SYNCING } else { to_peer_digest(digest) })
     }
+}
+
+fn to_peer_digest(SlotDigest { sum, is_busy }: SlotDigest) -> Digest {
+    Digest { sum, state: if is_busy { DigestState::Unstable } else { DigestState::Stable } }
 }

@@ -1,10 +1,7 @@
 //! The slots that this node shares with each peer, in the groups by which the two compare them.
 
-use ringkv_base::ring::{HashRing, NodeNumber, SLOT_COUNT, Slot};
+use ringkv_base::ring::{HashRing, NodeNumber, Slot};
 use ringkv_peer::DigestScope;
-
-/// Slots of a group.
-const GROUP_SLOTS: u16 = SLOT_COUNT / DigestScope::GROUPS as u16;
 
 /// The slots that this node shares with each other node, in order. Both nodes compute the same from the ring.
 #[derive(Debug)]
@@ -30,8 +27,9 @@ impl SharedSlots {
     /// The shared slots in one group.
     pub(super) fn group(&self, peer: NodeNumber, group: u8) -> &[Slot] {
         let slots = self.with(peer);
-        let before = |group: u16| slots.partition_point(|slot| slot.number() / GROUP_SLOTS < group);
-        &slots[before(group.into())..before(u16::from(group) + 1)]
+        let begin = slots.partition_point(|&slot| DigestScope::group_of(slot) < group);
+        let end = slots.partition_point(|&slot| DigestScope::group_of(slot) <= group);
+        &slots[begin..end]
     }
 }
 

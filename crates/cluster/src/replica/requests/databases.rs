@@ -20,6 +20,9 @@ impl Replica {
     /// As `count_keys`, for one database. A slot with an overdue transaction makes the reply `Unstable`.
     pub(crate) fn count_keys_in(&self, alive: &[NodeNumber], database: Database, now: UnixMs) -> PeerReply {
         let overdue = self.store.overdue_slots(now);
+        if overdue.is_empty() && self.counts_all_slots(alive) {
+            return PeerReply::Integer(self.store.counts().live_keys_in(database) as u64);
+        }
         let mut keys = 0;
         for slot in self.counted_slots(alive) {
             if overdue.binary_search(&slot).is_ok() {

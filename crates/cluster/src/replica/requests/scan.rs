@@ -21,16 +21,20 @@ impl Replica {
     pub(crate) fn scan(&self, request: &PeerScanRequest, now: UnixMs) -> PeerReply {
         let share = self.share(&request.nodes);
         let flush_markers = self.store.applied_markers();
-        let mut reply = PeerScanReply { flush_markers, stop: None, keys: Vec::new() };
+        let mut reply = PeerScanReply { flush_markers, stop: None, keys: Vec::new(), left_out: 0 };
         let (mut left, mut bytes) = (RECORDS_PER_CALL, 0);
         let first = request.from.slot();
         let overdue = self.store.overdue_slots(now);
-        for slot in (first.number()..request.end_slot).filter_map(Slot::new).filter(|&slot| share(slot)) {
+        // A slot of a node that is syncing may be unused although it has keys, and a sync may end or begin meanwhile.
+        let lacks_nothing = overdue.is_empty() && self.syncing.count() == 0;
+        let has_no_keys = |slot| lacks_nothing && self.store.is_unused(slot) && self.syncing.count() == 0;
+        let slots = (first.number()..request.end_slot).filter_map(Slot::new);
+        for slot in slots.filter(|&slot| !has_no_keys(slot) && share(slot)) {
             if self.syncing.contains(slot) {
                 return PeerReply::Syncing;
             }
             let from = if slot == first { request.from.hash() } else { 0 };
-            let wanted = request.count.saturating_sub(reply.keys.len());
+            let wanted = request.count.saturating_sub(reply.keys.len() + reply.left_out);
             let is_enough = wanted == 0 || bytes >= REPLY_BYTES || left == 0;
             if is_enough && slot > first {
                 reply.stop = Some(ScanPosition::new(slot, 0));
@@ -39,7 +43,8 @@ impl Replica {
             if overdue.binary_search(&slot).is_ok() {
                 return PeerReply::Unstable(Version::default());
             }
-            let page = self.store.scan(slot, request.database, from, wanted, now);
+            let page = self.store.scan(slot, request.database, request.filter.as_deref(), from, wanted, now);
+            reply.left_out += page.left_out;
             left = left.saturating_sub(page.scanned + RECORDS_PER_SLOT);
             bytes += page.keys.iter().map(|found| found.key.len()).sum::<usize>();
             let to_scanned_key = |found: ringkv_store::ScanEntry| ScannedKey {
@@ -64,6 +69,9 @@ impl Replica {
         nodes: &[NodeNumber],
         now: UnixMs,
     ) -> Option<Bytes> {
+        if self.counts_all_slots(nodes) {
+            return self.store.random_key(self.store.draw_slot(slot_draw)?, key_draw, now);
+        }
         let mut left = slot_draw.checked_rem(self.count_keys(nodes))?;
         let mut counted = self.counted_slots(nodes);
         let hit = counted.find(|&slot| {
@@ -84,6 +92,7 @@ impl Replica {
             flush_markers,
             stop: None,
             keys: key.into_iter().map(to_scanned_key).collect(),
+            left_out: 0,
         })
     }
 

@@ -3,9 +3,12 @@
 //! Cluster clients send these commands to every master and join the replies. So a node answers for the slots of which
 //! CLUSTER SLOTS calls it the master. The keys still come from as many replicas as in any other scan.
 
+use std::sync::Arc;
+
 use ringkv_base::config::ClientView;
 use ringkv_base::database::Database;
 use ringkv_base::ring::{NodeNumber, ScanPosition, Slot};
+use ringkv_base::scan_filter::ScanFilter;
 use ringkv_cluster::coordinator::{DueEvents, QuorumError, ScanRange, ScannedKeys};
 use ringkv_peer::LinkState;
 
@@ -25,38 +28,46 @@ pub(crate) async fn count_keys(server: &Server, view: ClientView, database: Data
     server.coordinator.count_keys_in(&slots, database).await
 }
 
-/// About `count` keys of `range` for a client with this `view`, and where to go on.
+/// About `count` keys of `range` for a client with this `view`, and where to go on. Keys that the `filter` rules out
+/// may be left out, and are a part of the `count`.
 pub(crate) async fn scan(
     server: &Server,
     view: ClientView,
     mut range: ScanRange,
+    filter: Option<&Arc<ScanFilter>>,
     count: usize,
 ) -> Result<ScannedKeys, QuorumError> {
     if view != ClientView::Cluster {
-        return scan_behind_events(server, range, count).await;
+        return scan_behind_events(server, range, filter, count).await;
     }
     let is_own = |slot| {
         let replicas = server.replica.topology.replicas(slot);
         replicas.iter().find(|&&node| is_up(server, node)) == Some(&server.replica.number)
     };
-    let mut keys = Vec::new();
+    let mut scanned = ScannedKeys::default();
     while let Some(own) = first_own_part(range, is_own) {
-        if keys.len() >= count {
-            return Ok(ScannedKeys { keys, next: Some(own.from), ..ScannedKeys::default() });
+        if scanned.passed() >= count {
+            return Ok(ScannedKeys { next: Some(own.from), ..scanned });
         }
-        let page = scan_behind_events(server, own, count - keys.len()).await?;
-        keys.extend(page.keys);
+        let page = scan_behind_events(server, own, filter, count - scanned.passed()).await?;
+        scanned.keys.extend(page.keys);
+        scanned.left_out += page.left_out;
         match (page.next, Slot::new(own.until)) {
             (None, Some(slot)) => range = range.from(ScanPosition::new(slot, 0)),
-            (next, _) => return Ok(ScannedKeys { keys, next, ..ScannedKeys::default() }),
+            (next, _) => return Ok(ScannedKeys { next, ..scanned }),
         }
     }
-    Ok(ScannedKeys { keys, ..ScannedKeys::default() })
+    Ok(scanned)
 }
 
 /// Scans `range`, and waits for the events of the expired keys that the scan has passed over.
-async fn scan_behind_events(server: &Server, range: ScanRange, count: usize) -> Result<ScannedKeys, QuorumError> {
-    let mut scanned = server.coordinator.scan(range, count).await?;
+async fn scan_behind_events(
+    server: &Server,
+    range: ScanRange,
+    filter: Option<&Arc<ScanFilter>>,
+    count: usize,
+) -> Result<ScannedKeys, QuorumError> {
+    let mut scanned = server.coordinator.scan(range, filter, count).await?;
     if !scanned.gone.is_empty() {
         DueEvents::ask(&server.coordinator, std::mem::take(&mut scanned.gone)).publish(&server.updates).await;
     }

@@ -78,7 +78,7 @@ impl OwnCopy {
         if !replica.topology.replicas(slot).contains(replica.number) {
             return;
         }
-        let page = replica.store.scan(slot, None, from.hash(), LISTED_KEYS, replica.wall.now());
+        let page = replica.store.scan(slot, None, None, from.hash(), LISTED_KEYS, replica.wall.now());
         if page.end < ScanPosition::HASHES {
             self.unlisted = Some(ScanPosition::new(slot, page.end));
         }

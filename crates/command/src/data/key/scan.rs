@@ -13,6 +13,7 @@ use ringkv_base::hash_tags::{HashTags, Tagging};
 use ringkv_base::memory::job::NO_ROOM;
 use ringkv_base::memory::working::{Need, SMALL_BYTES};
 use ringkv_base::ring::Slot;
+use ringkv_base::scan_filter::ScanFilter;
 use ringkv_base::topology::Quorum;
 use ringkv_base::util::glob::Glob;
 use ringkv_base::util::lanes::Lane;
@@ -66,6 +67,12 @@ impl ScanRequest {
         self.kind.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(kind.name().as_bytes()))
     }
 
+    /// The filter by which replicas leave out keys that are not returned.
+    fn filter(&self) -> Option<Arc<ScanFilter>> {
+        let kind = Kind::ALL.iter().copied().find(|&kind| self.kind.is_some() && self.wants(kind));
+        self.pattern.filter(kind)
+    }
+
     /// For each of `count` keys, whether it has the wanted type. Their `kinds` are awaited only if one is wanted.
     pub(crate) async fn check_types(
         &self,
@@ -83,8 +90,12 @@ impl ScanRequest {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Pattern {
     Any,
-    /// With the slot of all keys that it may match, if there is only one.
-    Glob(Arc<Glob>, Option<Slot>),
+    Glob {
+        text: Bytes,
+        glob: Arc<Glob>,
+        /// The slot of all keys that it may match, if there is only one.
+        slot: Option<Slot>,
+    },
 }
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
@@ -147,26 +158,42 @@ pub(crate) fn parse(args: &[&[u8]], tagging: &Tagging) -> Result<ScanRequest, Co
 
 impl Pattern {
     pub(crate) fn new(text: &[u8], rules: &HashTags) -> Result<Self, CommandError> {
-        Ok(if text == b"*" { Self::Any } else { Self::Glob(Arc::new(pattern::compile(text)?), slot_of(text, rules)) })
+        if text == b"*" {
+            return Ok(Self::Any);
+        }
+        let glob = Arc::new(pattern::compile(text)?);
+        Ok(Self::Glob { text: Bytes::copy_from_slice(text), glob, slot: slot_of(text, rules) })
+    }
+
+    /// The filter by which replicas leave out other names, and values of another `kind`.
+    fn filter(&self, kind: Option<Kind>) -> Option<Arc<ScanFilter>> {
+        let text = match self {
+            Self::Any => &b"*"[..],
+            Self::Glob { text, .. } => text,
+        };
+        ScanFilter::new(text, kind).map(Arc::new)
     }
 
     pub(crate) fn matches(&self, name: &[u8]) -> bool {
         match self {
             Self::Any => true,
-            Self::Glob(glob, _) => glob.matches(name),
+            Self::Glob { glob, .. } => glob.matches(name),
         }
     }
 
     /// False if a short look shows that a name does not match.
     pub(crate) fn may_match(&self, name: &[u8]) -> bool {
-        matches!(self, Self::Glob(glob, _) if glob.steps(name.len()) > SHORT_STEPS_MAX) || self.matches(name)
+        match self {
+            Self::Any => true,
+            Self::Glob { glob, .. } => glob.may_match(name, SHORT_STEPS_MAX),
+        }
     }
 
     /// The work of matching names of these lengths. Fails if that is too much for any thread.
     pub(crate) fn work(&self, lengths: impl Iterator<Item = usize>) -> Result<Work, CommandError> {
         match self {
             Self::Any => Ok(Work::Steps(0)),
-            Self::Glob(glob, _) => pattern::work(glob, lengths),
+            Self::Glob { glob, .. } => pattern::work(glob, lengths),
         }
     }
 
@@ -181,7 +208,7 @@ impl Pattern {
     fn range(&self) -> ScanRange {
         match self {
             Self::Any => ScanRange::ALL,
-            Self::Glob(_, slot) => slot.map_or(ScanRange::ALL, ScanRange::slot),
+            Self::Glob { slot, .. } => slot.map_or(ScanRange::ALL, ScanRange::slot),
         }
     }
 }
@@ -210,8 +237,9 @@ async fn serve_scan(
     let need = Need { bytes: request.count.min(RESERVED_KEYS_MAX) * LISTED_KEY_BYTES, growth: 0 };
     let has_room = need.bytes <= SMALL_BYTES || reservation.try_grow(need, false);
     let count = if has_room { request.count } else { SMALL_BYTES / LISTED_KEY_BYTES };
+    let filter = request.filter();
     let scanned = match request.range {
-        Some(range) => share::scan(server, state.view, range.in_database(database), count).await?,
+        Some(range) => share::scan(server, state.view, range.in_database(database), filter.as_ref(), count).await?,
         None => ScannedKeys::default(),
     };
     let mut found = match request.pattern.select(scanned.keys).await {
@@ -242,6 +270,7 @@ async fn serve_keys(
     let (mut reservation, mut has_waited) = (server.replica.working_memory.empty_reservation(), false);
     let page_bytes = (server.replica.working_memory.room().capacity / PAGE_DIVISOR).max(SMALL_BYTES);
     let page_keys = PAGE_KEYS.min(page_bytes / LISTED_KEY_BYTES);
+    let filter = pattern.filter(None);
     while let Some(range) = rest {
         let need = Need { bytes: 2 * found.len() + page_keys * LISTED_KEY_BYTES, growth: 0 };
         if !reservation.try_grow(need, has_waited) {
@@ -252,7 +281,7 @@ async fn serve_keys(
             }
             continue;
         }
-        let ScannedKeys { keys, next, .. } = share::scan(server, state.view, range, page_keys).await?;
+        let ScannedKeys { keys, next, .. } = share::scan(server, state.view, range, filter.as_ref(), page_keys).await?;
         let keys = match pattern.select(keys).await {
             Ok(keys) => keys,
             Err(error) => return refuse(&error, out),

@@ -37,7 +37,7 @@ impl CaptureReader<'_> {
     #[must_use]
     pub fn open_snapshot(self) -> Option<Arc<Capture>> {
         let slots = if self.0.commit_rules.is_replicated() { &[] } else { &self.0.slots[..] };
-        let _locked: Vec<_> = slots.iter().map(|cell| cell.0.try_lock_for(LOCK_WAIT)).collect::<Option<_>>()?;
+        let _locked: Vec<_> = slots.iter().map(|cell| cell.try_lock_for(LOCK_WAIT)).collect::<Option<_>>()?;
         Some(self.open(Kind::Snapshot(OldRecords::default()), None))
     }
 
@@ -103,7 +103,7 @@ impl CaptureReader<'_> {
 
         // Other threads write without a pause, so they have to wait for the last few keys.
         let tables: Vec<_> =
-            self.0.slots.iter().map(|cell| cell.0.try_lock_for(TRANSACTION_WAIT)).collect::<Option<_>>()?;
+            self.0.slots.iter().map(|cell| cell.try_lock_for(TRANSACTION_WAIT)).collect::<Option<_>>()?;
         for key in take_logged()? {
             let copied = copy(tables[Slot::of_key(&key).as_usize()].look_up_without_use(self.0.hashed(&key), now));
             copies.insert(key, copied);

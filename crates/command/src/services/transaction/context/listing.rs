@@ -158,7 +158,7 @@ impl TransactionContext<'_> {
         }
         let store = &scope.replica.store;
         let Some(request) = wanted else {
-            let count = Slot::all().map(|slot| store.live_keys_in(slot, database)).sum();
+            let count = store.counts().live_keys_in(database);
             return Ok(Some(KeyListing { count, ..KeyListing::default() }));
         };
         let mut listing = KeyListing { next: (!range.is_over()).then_some(range.from), ..KeyListing::default() };

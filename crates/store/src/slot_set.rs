@@ -1,4 +1,4 @@
-//! Which slots have pending writes, so that the sweep need not visit all 16384.
+//! A set of slots that writers add to, so that nobody has to visit all 16384 to find the few that need work.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,16 +7,17 @@ use ringkv_base::ring::{SLOT_COUNT, Slot};
 const WORDS: usize = SLOT_COUNT as usize / u64::BITS as usize;
 
 /// One bit per slot. A slot's bit is set and cleared under that slot's lock alone, so relaxed access suffices.
-pub(crate) struct DirtySlots {
+pub(crate) struct SlotSet {
     words: [AtomicU64; WORDS],
 }
 
-impl DirtySlots {
+impl SlotSet {
     pub(crate) fn new() -> Self {
         Self { words: [const { AtomicU64::new(0) }; WORDS] }
     }
 
     /// Adds `slot`. Writes nothing if it is there already.
+    #[inline]
     pub(crate) fn insert(&self, slot: Slot) {
         let (word, bit) = self.word_and_bit(slot);
         if word.load(Ordering::Relaxed) & bit == 0 {
@@ -24,7 +25,6 @@ impl DirtySlots {
         }
     }
 
-    /// Removes `slot`, which has no pending writes any more.
     pub(crate) fn remove(&self, slot: Slot) {
         let (word, bit) = self.word_and_bit(slot);
         word.fetch_and(!bit, Ordering::Relaxed);
@@ -36,7 +36,7 @@ impl DirtySlots {
         word.load(Ordering::Relaxed) & bit != 0
     }
 
-    /// The slots that are dirty when the iteration reaches them.
+    /// The slots that are in the set when the iteration reaches them.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Slot> {
         (0_u16..).zip(&self.words).flat_map(|(index, word)| {
             let mut bits = word.load(Ordering::Relaxed);
@@ -60,12 +60,12 @@ mod tests {
 
     #[test]
     fn every_slot_can_be_marked_and_unmarked() {
-        let dirty = DirtySlots::new();
+        let set = SlotSet::new();
         for slot in Slot::all() {
-            dirty.insert(slot);
-            assert_eq!(dirty.iter().collect::<Vec<_>>(), [slot]);
-            dirty.remove(slot);
+            set.insert(slot);
+            assert_eq!(set.iter().collect::<Vec<_>>(), [slot]);
+            set.remove(slot);
         }
-        assert_eq!(dirty.iter().count(), 0);
+        assert_eq!(set.iter().count(), 0);
     }
 }
