@@ -12,6 +12,7 @@ mod harness;
 mod rng;
 
 mod admission;
+mod benchmark_examples;
 mod chart;
 mod clients;
 mod cluster_settings;

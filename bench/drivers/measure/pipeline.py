@@ -27,7 +27,7 @@ class Connection:
 
     def send(self, commands: Sequence[Command]) -> None:
         """Sends a pipeline."""
-        arrays = ([str(argument).encode() for argument in command] for command in commands)
+        arrays = ([word if isinstance(word, bytes) else str(word).encode() for word in command] for command in commands)
         encoded = (b"*%d\r\n" % len(array) + b"".join(b"$%d\r\n%s\r\n" % (len(one), one) for one in array) for array in arrays)
         self.socket.sendall(b"".join(encoded))
         self.awaited += len(commands)
