@@ -235,18 +235,18 @@ fn a_cluster_wide_command_is_timed_alone() {
     let mut client = node.client();
     client.ask(&["SLOWLOG", "RESET"]);
     cluster.node(1).signal(Signal::Stop);
-    client.send(b"PING\r\nKEYS *\r\nPING\r\n");
+    client.send(b"PING\r\nDBSIZE\r\nPING\r\n");
     for _ in 0..3 {
         client.reply();
     }
-    let entries = slow_log(node, "KEYS");
+    let entries = slow_log(node, "DBSIZE");
     assert!(
-        matches!(&entries[..], [(_, words)] if words.len() == 3 && words[2].contains("peer node-2")),
+        matches!(&entries[..], [(_, words)] if words.len() == 2 && words[1].contains("peer node-2")),
         "{entries:?}"
     );
-    assert_eq!(field(node, "commandstats", "cmdstat_keys", "calls"), Some(1.0));
+    assert_eq!(field(node, "commandstats", "cmdstat_dbsize", "calls"), Some(1.0));
     let micros = |line: &str| field(node, "commandstats", line, "usec").unwrap();
-    assert!(micros("cmdstat_ping") < micros("cmdstat_keys") / 2.0);
+    assert!(micros("cmdstat_ping") < micros("cmdstat_dbsize") / 2.0);
 }
 
 #[test]

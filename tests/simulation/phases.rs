@@ -31,14 +31,13 @@ fn name(cluster: &TestCluster, node: usize) -> String {
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_request_names_the_peer_that_it_has_waited_for() {
     let cluster = distant(Setup::new(3, (3, 2, 2))).await;
-    let cases: [(&[&str], _, _); 7] = [
+    let cases: [(&[&str], _, _); 6] = [
         (&["SET a v"], 1, "; key a)"),
         (&["GET a"], 1, "; key a)"),
         (&["SET b v", "SET longer v"], 1, "; key b)"),
         (&["SELECT 2", "INCR counter"], 1, "; key counter (db 2))"),
         (&["MULTI", "INCR first", "INCR second", "EXEC"], 1, "; key first)"),
-        (&["DBSIZE"], 1, " ms)"),
-        (&["KEYS *"], 2, " ms)"),
+        (&["DBSIZE"], 2, " ms)"),
     ];
     for (commands, peer, end) in cases {
         let (entry, last) = (entry_of(&cluster, commands).await, commands.last().unwrap().split(' ').next().unwrap());

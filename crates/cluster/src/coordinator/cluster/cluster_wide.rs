@@ -8,7 +8,7 @@ use ringkv_base::util::task::BoxedFuture;
 use ringkv_base::version::{Hlc, Version};
 use ringkv_peer::{LinkState, PeerMessage, PeerReply, PeerRequest};
 
-use super::complete_copies::{complete_nodes, differing_slots, equals_witnesses};
+use super::complete_copies::complete_nodes;
 use super::listing_attempts::ListingAttempts;
 use super::scan_pages::ScanRange;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
@@ -42,25 +42,6 @@ impl FlushReplies {
 }
 
 impl ConsistentHashingKvStore {
-    /// Whether this node keeps all slots, and its copies have all writes that were acknowledged so far. If the stores are
-    /// not equal as wholes and have few keys, it says no, since a quorum lists these just as fast.
-    ///
-    /// The comparison ends once the nodes with complete copies `are_enough` for the caller, even without this node.
-    pub(in crate::coordinator) async fn has_complete_store(&self, are_enough: impl Fn(&[NodeNumber]) -> bool) -> bool {
-        let replica = &self.replica;
-        if !replica.keeps_all_slots() || !replica.store.overdue_slots(replica.wall.now()).is_empty() {
-            return false;
-        }
-        if replica.is_in_every_write_quorum() || equals_witnesses(self).await {
-            return true;
-        }
-        if replica.store.counts().live_keys <= FEW_KEYS_MAX {
-            return false;
-        }
-        let slots = differing_slots(self).await;
-        complete_nodes(self, &slots, are_enough).await.is_some_and(|nodes| nodes.contains(&replica.number))
-    }
-
     /// Whether this node keeps `slots`, and its copies have all writes that were acknowledged so far. It says no without
     /// asking the other replicas if a quorum lists the keys of these slots just as fast.
     pub async fn has_complete_copies(&self, slots: &[Slot]) -> bool {
@@ -80,12 +61,6 @@ impl ConsistentHashingKvStore {
     /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of some slot can be reached; with R = 1, if none can.
     pub fn count_keys(&self, database: Database) -> BoxedFuture<'_, Result<u64, QuorumError>> {
         Box::pin(async move {
-            // A node that lags does not wait for its repair, since the others can count.
-            if self.has_complete_store(|nodes| !nodes.is_empty()).await
-                && let Ok(keys) = self.count_copies(database, &[self.replica.number]).await
-            {
-                return Ok(keys);
-            }
             let quorum = self.quorum();
             if quorum.stale_limit() == 1
                 && let Ok(keys) = self.count_copies(database, &self.all_nodes()).await

@@ -46,7 +46,7 @@ impl UpdateEngine {
 
 impl ClusterReader for ConsistentHashingKvStore {
     fn has_complete_copies(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {
-        Box::pin(self.has_complete_store(|nodes| nodes.contains(&self.replica.number)))
+        Box::pin(async move { Self::has_complete_copies(self, &Slot::all().collect::<Vec<_>>()).await })
     }
 
     fn count_keys(&self, database: Database) -> Reading<'_, u64> {
