@@ -314,3 +314,14 @@ fn a_group_of_copies_is_admitted_with_all_that_it_holds() {
 fn a_change_at_a_node_that_was_just_cut_off_reaches_the_nodes_that_it_has_not_dialled_yet() {
     assert_holds("Tables,ShortCuts", 891_179_239..891_179_240);
 }
+
+#[test]
+fn a_script_lists_the_right_keys_during_a_change_of_members() {
+    let join = "StrictReads,SnapshotsOnly,MemoryLimit,EvictsVolatileKeys,OnlyPipelines,NoRoomForTombstones,Join,\
+        Replace,ChangeOfSettings,Restore,Crash,Isolation,FullDisk,SlowDisk,LostDisk,Backlog,Scripts,Listings,Messages,\
+        Tables,ShortCuts";
+    assert_holds(join, 891_179_395..891_179_396);
+    let replacement = "StrictReads,MemoryLimit,EvictsAllKeys,ColdValues,OnlyPipelines,SetAtRunTime,Replace,\
+        StalledBackup,Isolation,BrokenLink,PowerCutOfAll,Cache,Backlog,IdleTimes,Listings";
+    assert_holds(replacement, 891_179_771..891_179_772);
+}
