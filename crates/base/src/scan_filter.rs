@@ -7,7 +7,7 @@ use crate::value::Kind;
 
 /// A longer pattern is not sent to replicas, since each would compile it for each page.
 const PATTERN_BYTES_MAX: usize = 256;
-/// A replica matches a name under the lock of its slot. So it does that only if it takes no more steps than to list it.
+/// A replica matches names under the lock of their slot, so it lists those unmatched that would take more steps.
 const STEPS_MAX: usize = 256;
 
 /// A pattern and a type. A replica may list keys that do not meet them, so its caller has to check again.

@@ -1,7 +1,8 @@
 //! Small collections as a record keeps them, where the form that commands work on would waste memory.
 //!
 //! A set of integers has texts for members, and a hash with an expiry has two trees of at least 1 KB each. A record
-//! *packs* these, and whoever opens the value unpacks it, except to add or remove an integer, or to read one field. Packed bytes never leave the process.
+//! *packs* these, and whoever opens the value unpacks it, except to add or remove an integer, or to read one field.
+//! Packed bytes never leave the process.
 //!
 //! ```text
 //! packed = tag  unpacked_size:u16le  body_size:u16le  body
@@ -79,7 +80,8 @@ impl<'a> Packed<'a> {
     pub(super) fn hash_entries(self) -> impl Iterator<Item = (usize, Entry<'a>)> {
         let mut reader = self.hash_reader();
         let trees = reader.number().expect(OWN_ENCODING);
-        let (mut begun_trees, mut entries_left) = (0, 0);
+        let mut begun_trees = 0;
+        let mut entries_left = 0;
         std::iter::from_fn(move || {
             while entries_left == 0 && begun_trees < trees {
                 entries_left = reader.number().expect(OWN_ENCODING);

@@ -98,7 +98,8 @@ impl LocalKvStore {
             scanned += records.len();
             page.from = range.end * HASHES_PER_POSITION;
         }
-        let (reached, left_out) = (page.from, page.left_out);
+        let reached = page.from;
+        let left_out = page.left_out;
         let (keys, end) = page.finish();
         ScanPage { keys, end: end.min(reached), scanned, left_out }
     }

@@ -41,7 +41,7 @@ pub(super) fn encode(registers: &Registers, body: &mut [u8]) {
     }
 }
 
-/// As [`unpack`], for twice as many. Each step moves the upper half of each group of bits away from the lower half.
+/// The eight registers in six bytes. Each step moves the upper half of each group of bits away from the lower half.
 fn unpack_eight(packed: [u8; 6]) -> [u8; 8] {
     let mut bytes = [0; 8];
     bytes[..6].copy_from_slice(&packed);
